@@ -47,7 +47,7 @@ grant select, insert, update, delete on webhook_destinations to sekali_receiver@
 grant select, insert, update, delete on webhook_traffic to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_cursors to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_fields to sekali_receiver@'%';
--- Only for sources with [source.api]. An idle node also reads two of these, to skip needless checks.
+-- Reconciling, imports and what they have found.
 grant select, insert, update, delete on webhook_reconciliations to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_missing to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_import_marks to sekali_receiver@'%';
@@ -56,7 +56,7 @@ grant select, insert, update, delete on webhook_unhandled to sekali_receiver@'%'
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
 -- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver@'%';
--- Only with [admin]: access to the console, and the append-only audit log. An idle node also reads that log, to skip needless checks.
+-- Access to the console, and the append-only audit log.
 grant select, insert, delete on webhook_tokens to sekali_receiver@'%';
 grant select, insert, delete on webhook_sessions to sekali_receiver@'%';
 grant select, insert, delete on webhook_requests to sekali_receiver@'%';

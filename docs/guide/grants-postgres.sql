@@ -50,12 +50,12 @@ grant select, insert, update, delete on webhook_destinations to sekali_receiver;
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver;
 -- The history behind charts and the verdict.
 grant select, insert, update, delete on webhook_traffic, webhook_cursors, webhook_fields to sekali_receiver;
--- Only for sources with [source.api], and for `sekali import`. An idle node also reads two of these, to skip needless checks.
+-- Reconciling, imports and what they have found.
 grant select, insert, update, delete on webhook_reconciliations, webhook_missing, webhook_import_marks, webhook_unhandled
     to sekali_receiver;
 -- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver;
--- Only with [admin]: access to the console, and the append-only audit log. An idle node also reads that log, to skip needless checks.
+-- Access to the console, and the append-only audit log.
 grant select, insert, delete on webhook_tokens, webhook_sessions, webhook_requests to sekali_receiver;
 grant select, insert on webhook_audit to sekali_receiver;
 -- These two hold a bounded number of rows for each source.

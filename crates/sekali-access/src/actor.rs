@@ -27,17 +27,6 @@ pub struct Actor {
     pub why: Option<String>,
     /// The request's idempotency key, if it has one.
     pub request: Option<RequestKey>,
-    interface: Interface,
-}
-
-/// Where a user acts. It decides what happens if the database role may not write the audit log.
-#[derive(Clone, Copy, Debug)]
-enum Interface {
-    /// The console or the API. The action fails.
-    Http,
-    /// The action commits without its entry, because the grants of 0.1.0 do not let every command
-    /// write one.
-    CommandLine { on_refusal: fn() },
 }
 
 impl Actor {
@@ -47,22 +36,17 @@ impl Actor {
             person,
             why: None,
             request: None,
-            interface: Interface::Http,
         }
     }
 
     /// Creates the actor for a command.
-    /// `on_refusal` is called for each entry that the database role may not write.
-    pub fn command_line(login: String, on_refusal: fn()) -> Self {
-        let person = Person {
+    pub fn command_line(login: &str) -> Self {
+        Self::new(Person {
             token_id: String::new(),
-            name: login,
+            // MySQL's column holds 255 characters.
+            name: format!("{login:.200} (command line)"),
             role: Role::Operator,
-        };
-        Self {
-            interface: Interface::CommandLine { on_refusal },
-            ..Self::new(person)
-        }
+        })
     }
 
     /// Sets the reason.
@@ -130,50 +114,19 @@ impl Actor {
         Audited { entry, change }
     }
 
-    fn entry(&self, action: &'static str, subject: &str) -> WriteEntry {
-        let mut person = self.person.clone();
-        if let Interface::CommandLine { .. } = self.interface {
-            // MySQL's column holds 255 characters.
-            person.name = format!("{:.200} (command line)", person.name);
-        }
-        WriteEntry {
-            entry: AuditEntry {
-                person,
-                action,
-                subject: subject.to_owned(),
-                why: self.why.clone(),
-            },
-            interface: self.interface,
-        }
-    }
-}
-
-/// Writes an audit entry. Its [`Interface`] decides whether a missing grant is an error.
-struct WriteEntry {
-    entry: AuditEntry,
-    interface: Interface,
-}
-
-impl Transaction for WriteEntry {
-    type Output = ();
-    const STEP: &'static str = AuditEntry::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        match self.interface {
-            Interface::Http => self.entry.run(conn).await,
-            Interface::CommandLine { on_refusal } => {
-                if !self.entry.write_if_allowed(conn).await? {
-                    on_refusal();
-                }
-                Ok(())
-            }
+    fn entry(&self, action: &'static str, subject: &str) -> AuditEntry {
+        AuditEntry {
+            person: self.person.clone(),
+            action,
+            subject: subject.to_owned(),
+            why: self.why.clone(),
         }
     }
 }
 
 /// Runs a change and writes its audit entry in one transaction.
 pub struct Audited<T> {
-    entry: WriteEntry,
+    entry: AuditEntry,
     change: T,
 }
 

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use sekali_db::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_model::error::storable;
 use sekali_model::reason::Role;
@@ -276,29 +276,6 @@ impl Transaction for AuditEntry {
             .await
             .step(Self::STEP)
             .map(drop)
-    }
-}
-
-impl AuditEntry {
-    /// Writes the entry and returns `true`.
-    /// If the database role may not write it, returns `false` and leaves the transaction usable.
-    pub async fn write_if_allowed(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        // Only PostgreSQL aborts a transaction after a refused statement.
-        let needs_savepoint = matches!(conn, Conn::Postgres { .. });
-        if needs_savepoint {
-            conn.savepoint(true).await.step(Self::STEP)?;
-        }
-
-        match self.run(conn).await {
-            Ok(()) => return Ok(true),
-            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {}
-            Err(error) => return Err(error),
-        }
-
-        if needs_savepoint {
-            conn.roll_back_to_savepoint().await.step(Self::STEP)?;
-        }
-        Ok(false)
     }
 }
 

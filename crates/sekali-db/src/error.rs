@@ -121,15 +121,6 @@ impl Error {
     }
 }
 
-/// Returns `None` if the database role lacks a privilege.
-/// Roles from an earlier release have none on newer tables.
-pub fn if_granted<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.is_forbidden() => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// Adds the failed operation to a database error.
 pub trait StepContext<T> {
     /// Names the operation. The text follows "could not" in the message.

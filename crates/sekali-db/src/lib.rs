@@ -48,7 +48,7 @@
 //! store losses
 //! direct foreign
 //! network sqlite tables
-//! boxed locks sizes
+//! boxed grants locks sizes
 //! transaction
 //! statement_batch
 //! sql
@@ -79,6 +79,7 @@ mod epoch;
 pub mod error;
 mod exact;
 mod foreign;
+mod grants;
 mod guard;
 mod locks;
 mod losses;
@@ -109,6 +110,7 @@ pub use convert::{Cell, ColumnType, Likeness, is_same_document_without, shift_de
 pub use database::Database;
 pub use direct::DirectConnection;
 pub use foreign::{TextRow, query_foreign};
+pub use grants::{GRANT_SCRIPTS, GrantScript, RequireGrants};
 pub use guard::Interruption;
 pub use locks::{ForeignLock, LockScope, ReadTableLocks, UsedTable};
 pub use losses::DataLossRisk;

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
-use sekali_db::{Conn, Store, Transaction};
+use sekali_db::{Conn, RequireGrants, Store, Transaction};
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_model::observer::{Observer, Silent};
@@ -31,8 +31,7 @@ use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::WakeSignal;
 use crate::store::{
-    EVENTS, Grants, MESSAGES, PendingDestinations, PendingSources, ReadGrants, WorkKind,
-    expire_all_leases,
+    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, expire_all_leases,
 };
 
 mod emitter;
@@ -138,7 +137,6 @@ impl Engine {
         }
 
         let schema_checks = Arc::new(check_config(&store, &options).await?);
-        let grants = store.write(ReadGrants).await?;
 
         // Only one process serves a SQLite file. So the first engine of this process knows that any
         // lease is a dead process's. A later engine, as after a reload, must leave the leases of
@@ -174,7 +172,6 @@ impl Engine {
         };
         let worker = Worker {
             schema_checks: schema_checks.clone(),
-            grants,
             fetchers,
             relay: handover,
             ..worker
@@ -185,7 +182,7 @@ impl Engine {
         let (applier, applier_tasks) = Applier::start(&worker);
         let worker = worker.until(paused);
         let (admission, admission_tasks) =
-            Admission::start(worker.claims.clone(), grants, &options.sources);
+            Admission::start(worker.claims.clone(), &options.sources);
         let (claiming_tasks, pull) = start_tasks(&worker, relay, delivery, &options);
 
         let EngineOptions {
@@ -492,7 +489,6 @@ fn new_worker(
     Worker {
         owners: OwnerCache::default(),
         schema_checks: Arc::default(),
-        grants: Grants::default(),
         waiters: Arc::default(),
         claims: QueueConsumer {
             queue: &EVENTS,
@@ -525,6 +521,19 @@ fn new_worker(
     }
 }
 
+/// Fails if the database role lacks a grant that this configuration needs.
+pub async fn check_grants(
+    store: &Store,
+    sources: &Sources,
+    destinations: &[Destination],
+) -> Result<()> {
+    let required = RequireGrants {
+        has_sync_source: sources.iter().any(|source| source.is_synchronous()),
+        has_pull_destination: destinations.iter().any(|to| to.outlet.is_none()),
+    };
+    store.read(required).await
+}
+
 /// Checks the configuration against the store.
 async fn check_config(store: &Store, options: &EngineOptions) -> Result<SchemaChecks> {
     let EngineOptions {
@@ -534,6 +543,7 @@ async fn check_config(store: &Store, options: &EngineOptions) -> Result<SchemaCh
         workers,
         ..
     } = options;
+    check_grants(store, sources, destinations).await?;
     let schema_checks = if runs_effects(sources, *workers) {
         SchemaChecks::check(store, sources).await?
     } else {

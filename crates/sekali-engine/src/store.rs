@@ -109,7 +109,7 @@ pub(crate) use positions::{
 };
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};
-pub use readiness::{Grants, PendingSources, Ping, ReadGrants};
+pub use readiness::{PendingSources, Ping};
 pub use redrive::{
     ChooseReplayed, FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt,
     read_state,

@@ -860,9 +860,9 @@ codes! {
             it at once.";
         GrantMissing = "grant_missing",
             "An effect needs one of Sekali's tables that the database role may not use.",
-            "This comes with the reason `effect_failed`, usually after an upgrade. Run the grant \
-            script, as `sekali explain missing_grant` describes, and then `sekali events redrive \
-            --reason effect_failed`.";
+            "This comes with the reason `effect_failed`. Only old dead letters have it, because \
+            `serve` does not start without its grants. Run `sekali events redrive --reason \
+            effect_failed`.";
         SignatureContradicted = "signature_contradicted",
             "An unsigned field contradicts a signed one, so the event may be forged and is not \
             applied.",

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_db::Store;
-use sekali_db::error::{Error, Result, if_granted};
+use sekali_db::error::{Error, Result};
 use sekali_http::receive::TenantReporter;
 use sekali_model::clock::Clock;
 use sekali_model::error::{chain, storable};
@@ -202,17 +202,8 @@ impl LocalNode {
 
     /// Sends the first heartbeat, so that `sekali status` knows the node as soon as it is ready.
     pub(crate) async fn join(&self, store: &Store) {
-        if self
-            .try_heartbeat(store)
-            .await
-            .is_err_and(|error| error.is_forbidden())
-        {
-            tracing::warn!(
-                target: "sekali::node",
-                event = "node.report_disabled",
-                "`sekali status` and `sekali reload` do not see this node; run this release's grants for the database role"
-            );
-        }
+        // A failure is reported with the next heartbeat.
+        let _ = self.try_heartbeat(store).await;
     }
 
     /// Sends heartbeats, and records outages and handler runs, until the future is dropped.
@@ -265,7 +256,7 @@ impl LocalNode {
             if is_wanted || is_heartbeat_due || report != sent {
                 sent = report;
                 sent_at = Instant::now();
-                written = if_granted(self.try_heartbeat(store).await).map(drop);
+                written = self.try_heartbeat(store).await;
             }
             if written.is_ok() {
                 written = within_timeout(self.record_outages(store, false)).await;
@@ -297,7 +288,7 @@ impl LocalNode {
         let left = async {
             self.record_outages(store, true).await?;
             let id = self.report.borrow().id.clone();
-            if_granted(store.report(Leave(id)).await)?;
+            store.report(Leave(id)).await?;
             self.handlers.record(store).await
         };
         if let Err(error) = within_timeout(left).await {
@@ -356,7 +347,7 @@ impl LocalNode {
                 outage: outage.clone(),
                 node_id: node_id.clone(),
             };
-            if_granted(store.report(record).await)
+            store.report(record).await
         };
         let is_calm = |outage: &Outage| {
             is_stopping || Clock::System.now_ms() - outage.last_at >= timings::CALM_AFTER.ms()
@@ -364,7 +355,7 @@ impl LocalNode {
 
         let all_lost: Vec<Outage> = self.unrecorded().lost.values().cloned().collect();
         for lost in all_lost {
-            let is_recorded = record(&lost).await?.is_some();
+            record(&lost).await?;
 
             // The entry stays in memory until the refusals have stopped, so that later ones are
             // added to the same row. It also stays if a delivery was refused during the write
@@ -374,9 +365,10 @@ impl LocalNode {
                     && current.refused == lost.refused
                     && is_calm(current)
             };
-            if self.unrecorded().lost.extract_if(.., is_done).count() > 0 && !is_recorded {
-                log_unrecorded(&lost);
-            }
+            self.unrecorded()
+                .lost
+                .extract_if(.., is_done)
+                .for_each(drop);
         }
 
         // The outage is over once nothing has failed for a while and a probe succeeds. A heartbeat
@@ -386,7 +378,7 @@ impl LocalNode {
             return Ok(());
         };
         if !is_stopping {
-            probe(store, &node_id).await?;
+            probe_store(store, &node_id).await?;
         }
 
         // A short outage that refused no delivery is not worth a record.
@@ -458,17 +450,6 @@ impl Observer for LocalNode {
     fn admission_failed(&self, error: &dyn std::error::Error) {
         self.unrecorded().store_failed(Some(chain(error)));
     }
-}
-
-/// Fails if deliveries still cannot be stored.
-///
-/// The probe is skipped if the database role may not read the nodes' reports.
-/// A missing privilege on the inbox then goes unnoticed too.
-async fn probe(store: &Store, node_id: &str) -> Result<()> {
-    if if_granted(store.read(sekali_status::nodes::ReadNodes).await)?.is_some() {
-        probe_store(store, node_id).await?;
-    }
-    Ok(())
 }
 
 /// Adds a timeout to work that may wait for SQLite's writer or for a connection.

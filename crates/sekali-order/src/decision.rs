@@ -52,9 +52,6 @@ pub enum Disposition {
     Wait(Reason, i64),
     /// The event cannot be applied as it is, and becomes a dead letter.
     Refuse(Failure),
-    /// Sekali's database role may not use a table that an effect needs.
-    /// The event becomes a dead letter with this message.
-    LacksGrant(String),
 }
 
 /// The result of comparing an event with its entity, and any anomalies found.

@@ -47,7 +47,7 @@ pub struct Snapshot<'s> {
     /// The locked rows and lists.
     pub entries: LockedEntries,
     /// The owners of tables, as far as they are loaded.
-    pub owners: Option<TableOwners>,
+    pub owners: TableOwners,
     /// See [`MissingFact::ListParents`].
     pub list_parents: Option<Vec<ListParent<'s>>>,
     /// The status of each event that the transaction has finished, by its number.
@@ -77,7 +77,7 @@ impl<'s> Snapshot<'s> {
             schema,
             entities: BTreeMap::new(),
             entries: LockedEntries::default(),
-            owners: None,
+            owners: TableOwners::default(),
             list_parents: None,
             finished: HashMap::default(),
             facts: Facts::default(),
@@ -105,17 +105,10 @@ impl<'s> Snapshot<'s> {
         }
     }
 
-    /// Returns whether Sekali's database role may store the order of rows.
-    /// If not, only each entity's own order holds.
-    pub(crate) fn stores_rows(&self) -> Result<bool> {
-        let owners = self.owners.as_ref().ok_or(MissingFact::Grants)?;
-        Ok(owners.is_stored)
-    }
-
     /// Returns the entity that owns a row, if one does.
     /// The owner of the row's table must be loaded.
     pub fn owner_of(&self, id: &RowId) -> Option<EntityKey> {
-        let owner = self.owners.as_ref()?.entities(&id.shape)?;
+        let owner = self.owners.entities(&id.shape)?;
         owner.of_row(&id.values)
     }
 

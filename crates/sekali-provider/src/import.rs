@@ -58,7 +58,6 @@ mod writers;
 
 pub use file::{FileInput, Line};
 pub use report::{Count, Difference, DifferenceKind, Progress, Report};
-pub use store::ProbeTables;
 
 /// Receives the progress of a run, and each difference.
 pub type OnProgress<'a> = &'a (dyn Fn(Progress) + Sync);

@@ -2,7 +2,7 @@
 //!
 //! These actions are recorded as attempt rows, which appear in the event's history.
 
-use sekali_db::error::{Error, Result, StepContext as _, if_granted};
+use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::outbox::wake;
@@ -94,15 +94,11 @@ impl Transaction for Erase {
     }
 }
 
-/// Clears an event's customer id. The grants of 0.1.2 do not allow that.
-/// The id then remains, but is not shown.
+/// Clears an event's customer id.
 async fn forget_customer(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
     const FORGET: &str = "update webhook_inbox set customer_id = null where seq = ?";
-    let is_granted = conn.may_update("webhook_inbox", "customer_id").await;
-    if is_granted.step(Erase::STEP)? {
-        if_granted(conn.execute(FORGET, &[seq.into()]).await.step(Erase::STEP))?;
-    }
-    Ok(())
+    let cleared = conn.execute(FORGET, &[seq.into()]).await;
+    cleared.step(Erase::STEP).map(drop)
 }
 
 /// Makes SQLite overwrite what this connection deletes from now on.

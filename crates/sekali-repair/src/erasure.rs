@@ -28,9 +28,7 @@ mod search;
 mod steps;
 mod words;
 
-pub use customer::{
-    CountForgotten, CountUnreadable, CustomerIdsLeft, HasTenants, other_events, select_customer,
-};
+pub use customer::{CountForgotten, CountUnreadable, HasTenants, other_events, select_customer};
 pub use linked::linked_events;
 pub use plan::{ErasurePlan, ErasureSelection, EventToErase, FindEntities, plan};
 pub use search::{FoundEntity, TextMatches, search};
@@ -61,9 +59,6 @@ pub struct ErasureResult {
     /// The numbers of the events that were left, because they are unfinished or arrived meanwhile.
     /// Their entities keep their ids.
     pub skipped: Vec<i64>,
-    /// The numbers of the erased events that keep their customer id, because the database role may
-    /// not clear it.
-    pub customer_ids_left: Vec<i64>,
 }
 
 /// Erases what is selected. With `force`, that includes unfinished events, which then never run.
@@ -162,7 +157,6 @@ pub async fn erase(
         .iter()
         .filter(|event| event.entity().is_some() && !planned.contains(&event.seq));
     erased.skipped.extend(arrived.map(|event| event.seq));
-    erased.customer_ids_left = store.read(CustomerIdsLeft(Vec::from_iter(planned))).await?;
     Ok(erased)
 }
 

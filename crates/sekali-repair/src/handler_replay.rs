@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use sekali_access::actor::Actor;
 use sekali_db::Store;
-use sekali_db::error::{Error, Result, if_granted};
+use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::resend::{PrepareResend, ResendObstacle, ResendableEvent};
 use sekali_engine::store::{EventFilter, ReadPast, UnleasedEvent};
 use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
@@ -308,7 +308,7 @@ impl<'r> HandlerReplay<'r> {
             });
             if !periods.is_empty() {
                 let settle = SettleMissed(target.client.application.id.clone(), periods);
-                if_granted(self.store.write(settle).await)?;
+                self.store.write(settle).await?;
             }
         }
         Ok(())

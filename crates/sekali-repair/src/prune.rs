@@ -381,20 +381,6 @@ async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
         .map(drop)
 }
 
-/// Reads whether the database role may record which keys it prunes.
-pub struct MayRecordPruning;
-
-impl Transaction for MayRecordPruning {
-    type Output = bool;
-    const STEP: &'static str = Prune::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        conn.may("insert", "webhook_reconciliations")
-            .await
-            .step(Self::STEP)
-    }
-}
-
 static ARRIVALS: Select = Select::new("source, received_at", "webhook_inbox", "seq = {0}", ID);
 static NEW_SOURCE: Insert = Insert::new(
     "webhook_reconciliations",
@@ -407,7 +393,7 @@ static NEW_SOURCE: Insert = Insert::new(
 /// Otherwise `reconcile` would report their events as missing once the retention is raised.
 async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     const RAISE: &str = "update webhook_reconciliations set pruned_until = ? where source = ? and coalesce(pruned_until, 0) < ?";
-    if ids.is_empty() || !MayRecordPruning.run(conn).await? {
+    if ids.is_empty() {
         return Ok(());
     }
     let rows: ValueRows<'_> = ids.iter().copied().collect();

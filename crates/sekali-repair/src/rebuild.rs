@@ -201,9 +201,7 @@ impl Rebuild {
             return Err(Error::config("into", problem));
         }
 
-        scope
-            .check(store, written, &effects, &state_columns)
-            .await?;
+        scope.check(written, &effects, &state_columns)?;
         let row_effects = effects
             .iter()
             .copied()

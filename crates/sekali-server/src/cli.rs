@@ -307,7 +307,6 @@ fn execute(command: Command) -> anyhow::Result<u8> {
         .build()
         .context("could not start")?;
     let result = runtime.block_on(dispatch(command));
-    audit::note_refusal();
     // Do not wait for tasks that are blocked on a hung disk or reader.
     runtime.shutdown_background();
     result

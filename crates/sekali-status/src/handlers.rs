@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_model::clock::Clock;
 use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
 use sekali_sources::Source;
@@ -90,14 +90,14 @@ pub async fn record_listing(
     let mut record = ApplicationRecord::default();
     record.observe_listing(report, Clock::System.now_ms());
     let merge = store::MergeApplicationRecords(BTreeMap::from([(id.clone(), record)]));
-    if_granted(store.write(merge).await).map(drop)
+    store.write(merge).await.map(drop)
 }
 
 /// Lists the handlers that get a source's events, as their applications last listed them.
 /// Each comes with its destination's id.
 pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String, Registration)>> {
     let mut found = Vec::new();
-    for (id, record) in if_granted(store.read(ReadApplicationRecords).await)?.unwrap_or_default() {
+    for (id, record) in store.read(ReadApplicationRecords).await? {
         let is_sent = match &id.forward_of {
             Some(forwarded) => **forwarded == *source.id && source.forward().is_some(),
             None => source
@@ -158,7 +158,7 @@ impl HandlerLog {
 async fn write_and_clear(store: &Store, records: &mut Records) -> Result<()> {
     if !records.is_empty() {
         let merge = store::MergeApplicationRecords(records.clone());
-        if_granted(store.report(merge).await)?;
+        store.report(merge).await?;
         records.clear();
     }
     Ok(())

@@ -21,7 +21,6 @@ use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
-use sekali_model::error::chain;
 use sekali_model::timings;
 
 use crate::nodes::NodeReport;
@@ -48,9 +47,6 @@ pub struct IdleWatch {
     /// When the last round began that could not be skipped.
     round_began_at: Instant,
     is_resting: bool,
-    /// Whether the database role may not read the indicators.
-    /// Asking again would fill the database's log with errors.
-    is_forbidden: bool,
 }
 
 impl Default for IdleWatch {
@@ -60,7 +56,6 @@ impl Default for IdleWatch {
             changed_at: Instant::now(),
             round_began_at: Instant::now(),
             is_resting: false,
-            is_forbidden: false,
         }
     }
 }
@@ -72,22 +67,11 @@ impl IdleWatch {
     /// No round is skipped if the indicators cannot be read. Nor is one skipped on SQLite, where
     /// rounds cost next to nothing, and one of them checks the free space on the disk.
     pub async fn can_skip_round(&mut self, store: &Store) -> bool {
-        if store.is_alone() || self.is_forbidden {
+        if store.is_alone() {
             return false;
         }
 
         let indicators = store.read(ReadIndicators).await;
-        if let Err(error) = &indicators
-            && error.is_forbidden()
-        {
-            self.is_forbidden = true;
-            tracing::warn!(
-                target: "sekali::idle",
-                event = "node.rest_disabled",
-                error = chain(error),
-                "this node sends more statements than it needs while idle; run all of this release's grants for the database role, and reload"
-            );
-        }
         self.compare(indicators.ok(), Instant::now())
     }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use serde::{Deserialize, Serialize};
@@ -32,19 +32,19 @@ pub(crate) struct SourceIncidents {
     pub(crate) wrong_units: Vec<units::WrongColumn>,
 }
 
-/// Reads the evidence. There is none if the database role may not read it.
+/// Reads the evidence.
 pub(crate) async fn read(store: &Store) -> Result<Incidents> {
-    Ok(if_granted(store.read(ReadIncidents).await)?.unwrap_or_default())
+    store.read(ReadIncidents).await
 }
 
-/// Changes the evidence about a source, if the database role may. `change` may be called twice.
+/// Changes the evidence about a source. `change` may be called twice.
 async fn update(
     store: &Store,
     source: &str,
     change: impl Fn(&mut SourceIncidents) + Send + Sync + 'static,
 ) -> Result<()> {
     let source = source.to_owned();
-    if_granted(store.write(UpdateIncidents { source, change }).await).map(drop)
+    store.write(UpdateIncidents { source, change }).await
 }
 
 struct ReadIncidents;

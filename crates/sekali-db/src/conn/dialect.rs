@@ -72,12 +72,6 @@ impl Conn<'_> {
         self.execute(&sql, &[]).await.map(drop)
     }
 
-    /// Returns whether a failed statement aborts the transaction.
-    /// If so, a caller cannot run a statement just to see if it works.
-    pub fn aborts_on_errors(&self) -> bool {
-        matches!(self, Self::Postgres { .. })
-    }
-
     /// Returns whether the role may update a column of a table that Sekali both inserts into and
     /// updates.
     ///

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::queue::claims::QueueConsumer;
-use crate::store::{Grants, payloads};
+use crate::store::payloads;
 
 mod batch;
 mod rejected;
@@ -72,11 +72,7 @@ pub struct AdmissionTasks {
 
 impl Admission {
     /// Starts the tasks that write deliveries and rejections.
-    pub(crate) fn start(
-        claims: QueueConsumer,
-        grants: Grants,
-        sources: &Sources,
-    ) -> (Self, AdmissionTasks) {
+    pub(crate) fn start(claims: QueueConsumer, sources: &Sources) -> (Self, AdmissionTasks) {
         let store = claims.store.clone();
         let limits = claims.limits;
         let supervisor = store.supervisor().clone();
@@ -93,9 +89,6 @@ impl Admission {
         let releaser = batch::LeaseReleaser(Arc::new(claims.clone()));
         let batch_writer = batch::BatchWriter {
             releaser: releaser.clone(),
-            // The fast path's statements read the erasure marks, so the database role must be
-            // allowed to.
-            has_fast_path: grants.erasures,
             claims,
             in_flight: InFlight::default(),
         };

@@ -45,7 +45,7 @@ use sekali_sources::handler::Event;
 
 use super::decide::decide;
 use super::decide::settlement::{
-    attempt_rows, dead_letter, encode_answers, lacks_grant, status_update, waiting,
+    attempt_rows, dead_letter, encode_answers, status_update, waiting,
 };
 use super::load::{EventWithValues, SnapshotLoader, readable_ahead};
 use super::prepare::MatchedEvent;
@@ -412,9 +412,6 @@ impl<'e> Batch<'e> {
             Disposition::Apply => {}
             Disposition::Refuse(failure) => {
                 return Ok(without_writes(dead_letter(matched, &failure)));
-            }
-            Disposition::LacksGrant(message) => {
-                return Ok(without_writes(lacks_grant(matched, message)));
             }
             Disposition::Wait(reason, until_ms) => {
                 return Ok(without_writes(waiting(matched, reason, until_ms)));

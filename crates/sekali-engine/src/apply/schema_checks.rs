@@ -37,7 +37,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use sekali_db::error::{Error, Result, StepContext as _, if_granted};
+use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
     Check, CheckAll, Conn, ForeignLock, LockScope, ReadTableLocks, Store, TableWatch, Transaction,
     UsedTable,
@@ -284,7 +284,7 @@ impl SchemaChecks {
     /// must stop a rollout, and a migration must not. An effect whose table is locked is checked
     /// once the lock is released.
     pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
-        let accepted_before = if_granted(store.read(ReadCheckedEffects).await)?.unwrap_or_default();
+        let accepted_before = store.read(ReadCheckedEffects).await?;
         let all = Vec::from_iter(all_effects(store, sources));
         let locks = read_locks(store, &Vec::from_iter(&all)).await?;
 
@@ -330,7 +330,7 @@ impl SchemaChecks {
         // Later starts have to know which effects were accepted.
         let newly_accepted = Vec::from_iter(accepted_now.difference(&accepted_before).cloned());
         if !newly_accepted.is_empty() {
-            if_granted(store.write(RecordCheckedEffects(newly_accepted)).await)?;
+            store.write(RecordCheckedEffects(newly_accepted)).await?;
         }
 
         Ok(Self {

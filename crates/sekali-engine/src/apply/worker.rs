@@ -17,7 +17,6 @@ use super::side_paths::fetcher::Fetchers;
 use super::side_paths::forward::groups::AllForwardGroups;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::WakeSignal;
-use crate::store::Grants;
 
 pub(super) mod fail;
 pub(super) mod filtering;
@@ -37,8 +36,6 @@ pub(crate) struct Worker {
     pub(crate) schema_checks: Arc<SchemaChecks>,
     /// The events that wait for a row, to wake them when a worker writes it.
     pub(crate) waiters: Arc<WaitingEvents>,
-    /// Which optional tables of Sekali the database role may use.
-    pub(crate) grants: Grants,
     pub(crate) clock: Clock,
     /// Sends events to applications.
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,

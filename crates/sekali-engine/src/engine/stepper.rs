@@ -14,7 +14,7 @@ use sekali_model::event::{ClaimedEvent, Delivery, InitialState, Receipt};
 use super::{DeliverySetup, EngineOptions, StopSignal, new_worker};
 use crate::apply::Worker;
 use crate::queue::wake::WakeSignal;
-use crate::store::{AdmissionResult, Admit, Grants, Leases};
+use crate::store::{AdmissionResult, Admit, Leases};
 
 /// An engine without tasks. Messages stay in the outbox.
 pub struct Stepper {
@@ -76,13 +76,6 @@ impl Stepper {
 
         self.apply_due().await?;
         Ok(receipts)
-    }
-
-    /// Sets the privileges of the database role that the worker may rely on.
-    #[must_use]
-    pub fn with_grants(mut self, grants: Grants) -> Self {
-        Arc::make_mut(&mut self.worker).grants = grants;
-        self
     }
 
     /// Admits due events of one source, and tries each of them once.

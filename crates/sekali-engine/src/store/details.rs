@@ -31,22 +31,11 @@ static SAVE: Update = Update::new(
 /// Old nodes and roles with old grants store only this, so it must not change.
 pub const LIVE_IGNORED_MESSAGE: &str = "a live event runs nothing";
 
-/// Returns whether the database role may write details. The grants of 0.1.2 lack that privilege.
-pub(super) async fn is_granted(conn: &mut Conn<'_>) -> Result<bool> {
-    for column in ["status_detail", "status_detail_at"] {
-        let is_granted = conn.may_update("webhook_inbox", column).await;
-        if !is_granted.step("check the role's grants")? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
 /// Sets or clears the details of events, by `seq`, after this transaction has saved their states.
 ///
 /// Details are rare, so they have a statement of their own, and other events pay nothing for them.
 pub(crate) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)]) -> Result<()> {
-    if details.is_empty() || !is_granted(conn).await? {
+    if details.is_empty() {
         return Ok(());
     }
 

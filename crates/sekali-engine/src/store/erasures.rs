@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Value};
 use sekali_model::erased::{MASK_PREFIX, mentions};
 use sekali_model::event::EntityKey;
@@ -37,21 +37,13 @@ macro_rules! mask_sql {
 pub(super) use mask_sql;
 
 impl ErasureKey {
-    /// Reads the key.
-    ///
-    /// Returns `None` if nothing has been erased, or if the database role has the grants of a
-    /// release without erasures.
+    /// Reads the key. Returns `None` if nothing has been erased.
     pub async fn read(conn: &mut Conn<'_>) -> Result<Option<Self>> {
         const STEP: &str = "read the erasure key";
         const READ: &str = "select secret from webhook_erasure_key where id = 1";
 
-        // If a refused statement would abort the transaction, ask for the privilege first.
-        // Otherwise just try the query.
-        if conn.aborts_on_errors() && !conn.may("select", "webhook_erasure_key").await.step(STEP)? {
-            return Ok(None);
-        }
-        let secret = if_granted(conn.query_value::<Vec<u8>>(READ, &[]).await.step(STEP))?;
-        Ok(secret.flatten().map(|secret| Self::new(&secret)))
+        let secret = conn.query_value::<Vec<u8>>(READ, &[]).await.step(STEP)?;
+        Ok(secret.map(|secret| Self::new(&secret)))
     }
 
     /// Creates a key from its stored bytes.

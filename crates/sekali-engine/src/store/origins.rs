@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use sekali_db::error::{DbError, DbErrorKind, Result, StepContext as _};
+use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::EntityKey;
@@ -210,33 +210,6 @@ pub(crate) async fn claim_owner(
         .await?
         .ok_or(DbError::Broken)
         .step(STEP)
-}
-
-/// Returns whether the database role may store the order of shared rows.
-/// A role with the grants of 0.1.1 may not.
-pub async fn may_order_rows(conn: &mut Conn<'_>) -> Result<bool> {
-    const STEP: &str = "check the grants for the order of rows";
-    // Returns a row if the role may set `shared_at`, and lacks none of the listed privileges.
-    const ON_POSTGRES: &str = "select 1 where has_column_privilege('webhook_entities', 'shared_at', 'update') and not exists ( \
-        select from (values ('webhook_origins', 'select'), ('webhook_origins', 'insert'), ('webhook_origins', 'update'), \
-        ('webhook_row_owners', 'select'), ('webhook_row_owners', 'insert')) g (name, what) where not has_table_privilege(name, what))";
-    // These change no row, but MySQL refuses them unless the role may select, insert and update.
-    const ON_MYSQL: [&str; 2] = [
-        "insert into webhook_origins select * from webhook_origins o where false on duplicate key update origins = o.origins",
-        "insert into webhook_row_owners select * from webhook_row_owners o where false on duplicate key update owner = o.owner",
-    ];
-
-    match conn {
-        Conn::Sqlite { .. } => Ok(true),
-        Conn::Postgres { .. } => {
-            let found = conn.fetch_one(ON_POSTGRES, &[], |_| Ok(())).await;
-            Ok(found.step(STEP)?.is_some())
-        }
-        Conn::MySql { .. } => match conn.script(&ON_MYSQL.join(";")).await {
-            Err(error) if error.kind() == DbErrorKind::Forbidden => Ok(false),
-            result => result.map(|()| true).step(STEP),
-        },
-    }
 }
 
 /// Returns whether an operator has redriven or replayed an event.

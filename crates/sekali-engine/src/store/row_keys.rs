@@ -42,16 +42,10 @@ pub(super) fn record(entries: &[RowKeyEntry]) -> BulkWrite<'static> {
 }
 
 /// Deletes the entries of the pruned or erased events whose `seq` is in `first..=last`.
-///
-/// Does nothing if the database role may not delete from the table.
 pub async fn forget(conn: &mut Conn<'_>, first: i64, last: i64) -> Result<()> {
     const STEP: &str = "delete the keys of rows";
     const FORGET: &str = "delete from webhook_row_keys where seq >= ? and seq <= ? and not exists \
         (select 1 from webhook_inbox i where i.seq = webhook_row_keys.seq and i.processing_status <> 'erased')";
-    if conn.may("delete", TABLE).await.step(STEP)? {
-        conn.execute(FORGET, &[first.into(), last.into()])
-            .await
-            .step(STEP)?;
-    }
-    Ok(())
+    let deleted = conn.execute(FORGET, &[first.into(), last.into()]).await;
+    deleted.step(STEP).map(drop)
 }

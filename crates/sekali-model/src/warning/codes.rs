@@ -311,29 +311,6 @@ warnings! {
         remedy: "Give `parent` a lookup or a foreign key, and let the parent's `delete` effect use \
             that same key. If `key` has a tenant column, move that column to `parent`.",
     }
-    /// The role may not use the tables that this release adds.
-    MissingGrant {
-        strict: Always, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "Sekali's database role lacks permissions on a table that a newer version of \
-            Sekali added. The warning says what does not work without them.",
-        remedy: "Run `sekali migrate` as the database's owner. Then run the grant script of this \
-            version, which `sekali explain` prints. On PostgreSQL, run it as the owner, who needs \
-            `CREATEROLE`:\n\n\
-            ```sh\n\
-            sekali explain grants-postgres.sql | psql -v ON_ERROR_STOP=1 --dbname DATABASE\n\
-            ```\n\n\
-            On MySQL or MariaDB, run it as an administrator:\n\n\
-            ```sh\n\
-            sekali explain grants-mysql.sql | mysql DATABASE\n\
-            ```\n\n\
-            The script sets up three [roles](../run/database-roles.md): `sekali_receiver` runs \
-            `sekali serve`, `sekali_keeper` prunes and erases, and `sekali_reader` reads the \
-            views. If Sekali connects as a role with another name, give that role the grants of \
-            `sekali_receiver`.\n\n\
-            Repeat both steps after every upgrade. The script grants nothing on your own tables, \
-            so add the grants that your effects need. On PostgreSQL, it also revokes `CREATE` on \
-            the schema `public` from `PUBLIC`.",
-    }
     /// A parent has rows that none of its lists knows, so they are never deleted.
     UnknownRows {
         strict: OnlyAll, found_by: ListRows, shown_by: [Doctor],
@@ -397,13 +374,6 @@ warnings! {
         remedy: "In your effects and triggers, write the name with its schema, as in \
             `public.webhook_deliveries`. Then accept the warning.",
     }
-    /// The role may not write a column that a later release than its grants added.
-    MissingColumnGrant {
-        strict: OnlyAll, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "Sekali's database role may not update the columns `status_detail` and \
-            `status_detail_at`, so events get no [detail code](codes.md#details).",
-        remedy: "Run this version's grant script, as `sekali explain missing_grant` describes.",
-    }
     /// A configuration without `store.schema` uses one set of Sekali's tables, and that key has
     /// placed another.
     SecondSet {
@@ -413,22 +383,6 @@ warnings! {
             the tables to another schema, and then start an old version of Sekali that does not \
             know that key.",
         remedy: "Set `store.schema` to the schema whose tables you want to use.",
-    }
-    /// The role may not record what the handlers of applications do.
-    UnwatchedHandlers {
-        strict: OnlyAll, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "Sekali's database role may not use the table `webhook_applications`, so `sekali \
-            status` cannot report [a missing handler](problems.md#handler_missing).",
-        remedy: "Run this version's grant script, as `sekali explain missing_grant` describes.",
-    }
-    /// The role may not record the event types and mapped fields of sources.
-    UnwatchedSources {
-        strict: OnlyAll, found_by: Catalog, shown_by: [Check, Doctor],
-        meaning: "Sekali's database role may not use the table `webhook_fields`. So `sekali \
-            status` cannot report a [missing](problems.md#field_missing) or \
-            [changed](problems.md#field_changed) field, and it counts only the newest 5,000 \
-            events.",
-        remedy: "Run this version's grant script, as `sekali explain missing_grant` describes.",
     }
     /// A transition keeps one state for an order that can have several payment attempts.
     TransitionIgnoresAttempts {
@@ -467,13 +421,6 @@ warnings! {
             and again for each refund of that payment. It could count the payment more than once.",
         remedy: "In `when`, list only the event type for a successful payment, such as \
             `payment.paid`.",
-    }
-    /// The database role may not use the tables that an import needs.
-    CannotImport {
-        strict: OnlyAll, found_by: Providers, shown_by: [Check],
-        meaning: "Imports fail, because Sekali's database role may not use the tables \
-            `webhook_import_marks` and `webhook_unhandled`.",
-        remedy: "Run this version's grant script, as `sekali explain missing_grant` describes.",
     }
     /// A statement is ordered within one entity, but finds its row by something else.
     OrderedByEntity {

@@ -62,15 +62,6 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
         let pause = match round {
             Ok(left) if left.rows >= BUSY_ROWS => interval.min(TrafficRecorder::SETTLE_TIME),
             Ok(_) => interval,
-            Err(error) if error.is_forbidden() => {
-                tracing::warn!(
-                    target: "sekali::run::history",
-                    event = "history.disabled",
-                    error = chain(&error),
-                    "charts and the verdict see only the newest deliveries, and no mapped field is watched; run this release's grants for the database role, and restart"
-                );
-                return;
-            }
             Err(error) => {
                 tracing::warn!(
                     target: "sekali::run::history",

@@ -299,14 +299,4 @@ impl<'a, 's> EffectDecider<'a, 's> {
             retry_after: None,
         }))
     }
-
-    /// Makes a dead letter of the event unless the database role may store the order of rows.
-    /// `problem` says what needs that.
-    fn require_grants(&self, problem: &str) -> Result<()> {
-        if self.snapshot.stores_rows()? {
-            return Ok(());
-        }
-        let message = format!("{}: {problem}", self.plan().name);
-        Err(EarlyExit::NotApplied(Disposition::LacksGrant(message)))
-    }
 }

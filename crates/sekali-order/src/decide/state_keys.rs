@@ -32,7 +32,7 @@ use sekali_model::reason::Status;
 use super::effects::comparer::OriginComparer;
 use super::entity::EntityBefore;
 use super::entity::tie::PositionedEvent;
-use crate::decision::{Comparison, Decision, Disposition, LatestResend, Placement, StatePlacement};
+use crate::decision::{Comparison, Decision, LatestResend, Placement, StatePlacement};
 use crate::event::OrderEvent;
 use crate::ids::EventRef;
 use crate::mode::DecisionMode;
@@ -63,12 +63,6 @@ pub(super) fn place<'s>(
     let Some(placement) = &mut decision.placement else {
         return Ok(());
     };
-    if !snapshot.stores_rows()? {
-        let problem = "follow_states needs the table webhook_origins; run this release's grants, \
-                       then redrive";
-        decision.disposition = Disposition::LacksGrant(problem.to_owned());
-        return Ok(());
-    }
 
     let last = entity.and_then(|entity| entity.state.position.as_ref());
     let event_origin = Origin {

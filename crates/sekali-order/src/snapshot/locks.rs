@@ -149,7 +149,7 @@ impl Snapshot<'_> {
     /// Returns the key of the row that the event's entity owns in the table of `id`, if it owns
     /// one.
     fn key_of_own_row(&self, event: &OrderEvent<'_>, id: &RowId) -> Option<KeyValues> {
-        let owner = self.owners.as_ref()?.entities(&id.shape)?;
+        let owner = self.owners.entities(&id.shape)?;
         owner.row_of(event.key()?)
     }
 

@@ -26,9 +26,6 @@ pub enum MissingFact {
     LockRow(RowId),
     /// The entry of a list. It is locked, and goes into the snapshot's `entries`.
     LockList(ListId),
-    /// Whether Sekali's database role may store the order of rows.
-    /// It goes into the snapshot's `owners`.
-    Grants,
     /// The parents of all lists. They go into the snapshot's `list_parents`.
     ListParents,
     /// The entry of any row. If the row's table has an owner, that goes into the snapshot's

@@ -49,7 +49,7 @@ impl<'s> Snapshot<'s> {
     /// The snapshot must have the plan's [locks](Self::locks).
     pub fn unrecorded(&self, plan: &Plan<'s>) -> Result<UnrecordedPart> {
         let writes = self.recorded_writes(plan)?;
-        if !self.stores_rows()? || writes.iter().any(|write| write.column.is_none()) {
+        if writes.iter().any(|write| write.column.is_none()) {
             return Ok(UnrecordedPart::Nothing);
         }
 

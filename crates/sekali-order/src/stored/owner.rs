@@ -35,10 +35,8 @@ pub enum Owner {
 }
 
 /// The owners of the tables that have been loaded so far.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct TableOwners {
-    /// Whether Sekali's database role may store the order of rows. If not, no table has an owner.
-    pub is_stored: bool,
     /// The owner of the rows with each key. `None` if those rows have no owner.
     pub by_key: BTreeMap<Arc<KeyShape>, Option<Arc<Owner>>>,
 }

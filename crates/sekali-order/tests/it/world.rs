@@ -289,16 +289,13 @@ impl World {
 
         self.entries.extend(snapshot.entries.changed());
         self.entities.extend(snapshot.entities);
-        self.owners = snapshot.owners.unwrap().by_key;
+        self.owners = snapshot.owners.by_key;
         decision
     }
 
     pub(crate) fn snapshot(&self) -> Snapshot<'static> {
         let mut snapshot = Snapshot::new(&SCHEMA);
-        snapshot.owners = Some(TableOwners {
-            is_stored: true,
-            by_key: self.owners.clone(),
-        });
+        snapshot.owners.by_key = self.owners.clone();
         snapshot
     }
 
@@ -309,7 +306,7 @@ impl World {
                 continue;
             };
             let owner = snapshot.infer_owner(id, event.possible_owner(plan));
-            let owners = &mut snapshot.owners.as_mut().unwrap().by_key;
+            let owners = &mut snapshot.owners.by_key;
             owners
                 .entry(id.shape.clone())
                 .or_insert(owner.map(Arc::new));
@@ -345,7 +342,7 @@ impl World {
         }
 
         let unlocked = rows.iter().filter(|id| snapshot.entries.row(id).is_none());
-        let rows = snapshot.owners.as_ref().unwrap().with_lists(unlocked);
+        let rows = snapshot.owners.with_lists(unlocked);
         for (key, entry) in snapshot.entries.to_lock(&rows, lists) {
             snapshot
                 .entries
@@ -390,7 +387,6 @@ impl World {
         match need {
             MissingFact::LockRow(id) => self.lock(snapshot, &[id], &[]),
             MissingFact::LockList(id) => self.lock(snapshot, &[], &[id]),
-            MissingFact::Grants => unreachable!("each snapshot starts with the owners"),
             MissingFact::ListParents => {
                 snapshot.list_parents = Some(vec![ListParent {
                     list: &SCHEMA.tables["items"].lists[0],

@@ -9,7 +9,6 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::stored::OwnerCache;
 use sekali_engine::engine::Stepper;
-use sekali_engine::store::ReadGrants;
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
 use sekali_sources::Source;
@@ -23,7 +22,7 @@ use super::kinds::{self, IdColumn};
 use super::lists::List;
 use super::log::LogEvidence;
 use super::plan::Planner;
-use super::store::{Mark, ProbeTables, ReadUnfinished};
+use super::store::{Mark, ReadUnfinished};
 use super::writers::Writers;
 use super::{Difference, ImportOptions, Importer, Input, OnProgress, Progress, Report, narrow};
 use crate::api::client::{Client, OnWait};
@@ -119,7 +118,6 @@ pub(super) async fn run(
 ) -> Result<Report> {
     let source = &importer.source;
     narrow::check_columns(source.importing_effects(), &options.scope.columns).map_err(refusal)?;
-    store.write(ProbeTables).await?;
     if options.write {
         store.read(RequireNewNodes("import --yes")).await?;
     }
@@ -159,7 +157,7 @@ pub(super) async fn run(
         requests: &AtomicU64::new(0),
         began: Instant::now(),
         pages: 0,
-        stepper: Stepper::new(store, &importer.engine).with_grants(store.write(ReadGrants).await?),
+        stepper: Stepper::new(store, &importer.engine),
         owners: OwnerCache::default(),
         planner: Arc::new(planner),
         received,

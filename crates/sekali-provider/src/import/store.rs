@@ -54,24 +54,6 @@ impl Mark {
     }
 }
 
-/// Fails if the role may not use the tables that only imports need.
-pub struct ProbeTables;
-
-impl Transaction for ProbeTables {
-    type Output = ();
-    const STEP: &'static str =
-        "use the tables of imports, for which `sekali explain missing_grant` has the grants";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        for table in ["webhook_import_marks", "webhook_unhandled"] {
-            conn.execute(&format!("delete from {table} where 1 = 0"), &[])
-                .await
-                .step(Self::STEP)?;
-        }
-        Ok(())
-    }
-}
-
 /// Reads a run's marks on some subjects.
 pub(super) struct ReadMarks(pub(super) Arc<str>, pub(super) BTreeSet<i64>);
 

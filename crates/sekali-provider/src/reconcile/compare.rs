@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use http::StatusCode;
 use jiff::Timestamp;
 use sekali_db::Store;
-use sekali_db::error::{Error, Result, if_granted};
+use sekali_db::error::{Error, Result};
 use sekali_model::clock::millis;
 use sekali_model::text::counted;
 use sekali_status::findings::missing::MissingType;
@@ -118,12 +118,9 @@ pub(super) async fn run(
         safe_from_ms: safe_from(reconciler, store, since, now_ms, leased.pruned_until).await?,
         evidence: AccountEvidence::read(reconciler, store, &(since..=until), now_ms).await?,
         types: EndpointTypes::read(reconciler, store, options).await?,
-        settled_by_hand: if_granted(
-            store
-                .read(ReadSettledByHand(reconciler.source.id.clone()))
-                .await,
-        )?
-        .unwrap_or_default(),
+        settled_by_hand: store
+            .read(ReadSettledByHand(reconciler.source.id.clone()))
+            .await?,
         seen: HashMap::new(),
         collected: Vec::new(),
         collected_bytes: 0,
@@ -269,7 +266,7 @@ async fn settle_outages(store: &Store, report: &Report) -> Result<()> {
             since_ms: report.since,
             until_ms: report.until,
         };
-        if_granted(store.write(settle).await)?;
+        store.write(settle).await?;
     }
     Ok(())
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
@@ -20,9 +19,6 @@ use super::SCAN_TIMEOUT;
 use super::plan::{ErasurePlan, ErasureSelection, EventToErase, entity_of, plan};
 
 const STEP: &str = "find a customer's events";
-
-/// How many events one statement names.
-const SEQS_PER_QUERY: usize = 500;
 
 /// Selects a customer's events, and their entities with all other events.
 /// Also returns the events whose bodies are damaged.
@@ -377,35 +373,5 @@ impl Transaction for CountForgotten {
         let values = [&self.0.source, &self.0.scope, &masks].map(|text| Value::Text(text));
         let count = conn.query_value(COUNT, &values).await;
         Ok(count.step(STEP)?.unwrap_or(0))
-    }
-}
-
-/// Finds which of these events are erased and still have a customer id.
-#[derive(Clone, Debug)]
-pub struct CustomerIdsLeft(pub Vec<i64>);
-
-impl Transaction for CustomerIdsLeft {
-    type Output = Vec<i64>;
-    const STEP: &'static str = STEP;
-
-    fn within(&self) -> Duration {
-        SCAN_TIMEOUT
-    }
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
-        static LEFT: Select = Select::new(
-            "seq",
-            "webhook_inbox",
-            "seq = {0} and processing_status = 'erased' and length(customer_id) > 0",
-            &[Kind::Int],
-        );
-        let mut left = Vec::new();
-        for seqs in self.0.chunks(SEQS_PER_QUERY) {
-            let rows: ValueRows<'_> = seqs.iter().copied().collect();
-            let found = conn.select_all(&LEFT, &rows, |index, _| Ok(seqs[index]));
-            left.extend(found.await.step(STEP)?);
-        }
-        left.sort_unstable();
-        Ok(left)
     }
 }

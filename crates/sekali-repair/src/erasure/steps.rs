@@ -168,13 +168,7 @@ impl Transaction for HideEntity {
         let entity = &self.events.entity;
         overwrite_deleted(conn).await?;
         revive(conn, key, entity).await?;
-        if conn
-            .may("select", "webhook_unhandled")
-            .await
-            .step(Self::STEP)?
-        {
-            unhandled::forget(conn, entity).await?;
-        }
+        unhandled::forget(conn, entity).await?;
 
         if HasOtherEvents(entity.clone()).run(conn).await? {
             return Ok(false);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::apply::side_paths::stored::{ChangedRows, TableEvent};
-use sekali_engine::store::origins::may_order_rows;
 use sekali_model::order::EffectOrder;
 use sekali_order::RowId;
 use sekali_sources::{Effect, WrittenTable};
@@ -36,9 +35,8 @@ impl RebuildScope {
 
     /// Fails if the table cannot be rebuilt in this scope.
     /// `effects` are those that may write the table.
-    pub(super) async fn check(
+    pub(super) fn check(
         &self,
-        store: &Store,
         table: &WrittenTable,
         effects: &[&Effect],
         state_columns: &[String],
@@ -46,7 +44,7 @@ impl RebuildScope {
         let is_by_arrival =
             |effect: &&&Effect| effect.any_row().is_some() && effect.order() == EffectOrder::None;
         match (self, effects.iter().find(is_by_arrival)) {
-            (Self::Order, _) => store.write(CheckGrants).await,
+            (Self::Order, _) => Ok(()),
             (Self::Rows | Self::Columns(_), Some(effect)) => {
                 let problem = format!(
                     "{} depends on when events arrived, because it has order = \"none\", so its \
@@ -114,23 +112,5 @@ fn check_columns(names: &[String], table: &WrittenTable, state_columns: &[String
             );
             Err(Error::config("columns", problem))
         }
-    }
-}
-
-/// Fails if the role may not store the order of rows.
-struct CheckGrants;
-
-impl Transaction for CheckGrants {
-    type Output = ();
-    const STEP: &'static str = "check the grants for the order of rows";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        if may_order_rows(conn).await? {
-            return Ok(());
-        }
-        let problem = "this role may not store the order of rows; \
-            run the grants again, as `sekali explain missing_grant` shows"
-            .to_owned();
-        Err(Error::Conflict { problem })
     }
 }

@@ -1,17 +1,11 @@
 //! Identifies the user of a command for the audit log, and prints a note if the command could not
 //! be logged.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_model::error::chain;
 use sekali_node::config::environment;
 use sekali_terminal::output;
-
-/// Whether the database refused an audit entry for lack of a privilege.
-/// A command may write many entries, but prints one note.
-static WAS_REFUSED: AtomicBool = AtomicBool::new(false);
 
 /// Returns the user who runs this command, by login name or else by user id.
 pub(super) fn actor() -> Actor {
@@ -20,7 +14,7 @@ pub(super) fn actor() -> Actor {
         .filter_map(environment)
         .find(|name| !name.is_empty())
         .unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()));
-    Actor::command_line(login, || WAS_REFUSED.store(true, Ordering::Relaxed))
+    Actor::command_line(&login)
 }
 
 /// Writes an audit entry for work that does not run in a single transaction.
@@ -36,11 +30,4 @@ pub(super) fn note_missing(cause: &str) {
     output::note(&format!(
         "note: this command is not in the audit log: {cause}"
     ));
-}
-
-/// Prints a note if the database refused an audit entry.
-pub(super) fn note_refusal() {
-    if WAS_REFUSED.load(Ordering::Relaxed) {
-        note_missing("the database role needs the insert privilege on webhook_audit");
-    }
 }

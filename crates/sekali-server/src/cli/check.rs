@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use sekali_db::error::Error;
 use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
 use sekali_engine::apply::find_table_lock;
-use sekali_engine::engine::check_retired;
+use sekali_engine::engine::{check_grants, check_retired};
 use sekali_http::applications::Applications;
 use sekali_model::error::chain;
 use sekali_model::warning::{Warning, WarningCode, WarningCommand};
@@ -102,10 +102,13 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     };
     report.warn(store.warnings().to_vec());
 
+    let granted = check_grants(&store, &sources, &destinations).await;
     let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
-    // Ignore other errors: a database that still needs migrating cannot run this query.
-    if let Err(error @ Error::Config { .. }) = retired {
-        return Err(config.placed(error).into());
+    // Ignore other errors: a database that still needs migrating cannot run these queries.
+    for result in [granted, retired] {
+        if let Err(error @ Error::Config { .. }) = result {
+            return Err(config.placed(error).into());
+        }
     }
 
     // A temporary database has already run the setup SQL when it was migrated.

@@ -360,7 +360,7 @@ async fn check_database(
         }
         Err(error) => findings.push(failed(
             chain(&error),
-            "no event is applied while the queue cannot be read; see `sekali explain missing_grant`",
+            "no event is applied while the queue cannot be read; `sekali check` names a missing grant",
         )),
     }
 

@@ -28,7 +28,6 @@ mod remains;
 mod search;
 
 pub(super) use customers::sources_if_valid;
-pub(super) use remains::note_customer_ids_left;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EntitiesCommand {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use clap::Args;
+use sekali_db::GRANT_SCRIPTS;
 use sekali_db::error::Error;
 use sekali_model::text::spelling::nearest_within;
 use sekali_terminal::exit_code::DONE;
@@ -16,19 +17,6 @@ pub(super) mod explanation;
 mod markdown;
 
 use explanation::{Explanation, Subject};
-
-/// The scripts that create the restricted database roles. Messages ask for them after an upgrade,
-/// and no package contains the manual's folder.
-const GRANTS: [(&str, &str); 2] = [
-    (
-        "grants-postgres.sql",
-        include_str!("../../../../docs/guide/grants-postgres.sql"),
-    ),
-    (
-        "grants-mysql.sql",
-        include_str!("../../../../docs/guide/grants-mysql.sql"),
-    ),
-];
 
 /// The longest line, even in a wider terminal.
 const MAX_WIDTH: usize = 100;
@@ -68,15 +56,15 @@ pub(super) fn hint(code: impl Display) -> String {
 /// Returns every name that `explain` takes in full, in alphabetical order.
 pub(super) fn names() -> Vec<String> {
     let explained = explanation::all().into_iter().map(|found| found.name);
-    let scripts = GRANTS.map(|(name, _)| name.to_owned());
+    let scripts = GRANT_SCRIPTS.map(|script| script.name.to_owned());
     Vec::from_iter(BTreeSet::from_iter(explained.chain(scripts)))
 }
 
 /// Returns the text for a name. A name can have several meanings: `field_missing` is both a problem
 /// and a reason.
 fn explain(typed: &str, width: usize) -> anyhow::Result<String> {
-    if let Some((_, script)) = GRANTS.iter().find(|(name, _)| *name == typed) {
-        return Ok((*script).to_owned());
+    if let Some(script) = GRANT_SCRIPTS.iter().find(|script| script.name == typed) {
+        return Ok(script.sql.to_owned());
     }
 
     let name = normalize(typed);
@@ -153,7 +141,7 @@ fn list_names(width: usize) -> String {
         text += &format!("{}: {listed}\n\n", subject.heading());
     }
 
-    let scripts = GRANTS.map(|(name, _)| name).join(", ");
+    let scripts = GRANT_SCRIPTS.map(|script| script.name).join(", ");
     text += &format!("Scripts that create the database roles: {scripts}\n\n");
     text += "`sekali explain NAME` explains one. For a table, it lists the keys.";
     markdown::to_text(&text, width)

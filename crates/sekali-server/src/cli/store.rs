@@ -88,13 +88,6 @@ impl PruneArgs {
 
         audit::record(&store, "store.prune", "data past its retention period").await;
         let pruned = run::prune_all(&store, &config, Cursor::default()).await?.0;
-        if pruned.keys > 0 && !store.write(sekali_repair::prune::MayRecordPruning).await? {
-            output::note(
-                "warning: this database role may not record which event ids it prunes. If you \
-                 later raise retention.keys, `sekali reconcile` could apply those events again; \
-                 run this release's grants, as `sekali explain missing_grant` shows",
-            );
-        }
 
         if self.json {
             output::json(&pruned)?;

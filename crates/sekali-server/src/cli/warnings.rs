@@ -30,7 +30,7 @@ pub(super) async fn search_database(
     store: &Store,
     sources: &Sources,
 ) -> Vec<Result<FoundWarning, FailedSearch>> {
-    const SEE_ROLES: &str = "see `sekali explain missing_grant`";
+    const SEE_ROLES: &str = "`sekali check` names a missing grant";
     let mut all = Vec::new();
     let mut add = |found: Result<Vec<FoundWarning>>, advice| match found {
         Ok(found) => {

@@ -290,7 +290,7 @@ fn redrives_and_prunes_keys(db: &RoleDatabase) {
     let corrected = edited(&db.receiver, "", "'/entity_id'");
     assert_has(
         &corrected.fails(&["events", "redrive", "e"]),
-        "`sekali explain missing_grant`",
+        "as the database's owner",
     );
     let columns = "scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, type_rank";
     for grant in [
@@ -343,60 +343,7 @@ fn unusable_events_and_pruned_keys_work_with_the_grants_on_mariadb() {
     redrives_and_prunes_keys(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn handlers_that_follow_states_name_a_missing_grant_on_postgres() {
-    let db = RoleDatabase::postgres();
-    let grant = |sql: &str| db.owned(&format!("{sql} {}", db.receiver_name()));
-    grant("revoke all on webhook_origins from");
-    let model = Model::start();
-    let config = model
-        .config(Route::Message, STRIPE)
-        .replace("to = 'app'", "to = 'app'\nfollow_states = true");
-    let start = Start::new(&config)
-        .store("url = \"env:DATABASE_URL\"\nallow_unsafe_durability = true")
-        .env("DATABASE_URL", &db.receiver)
-        .file("schema.sql", "");
-    assert_has(&start.succeeds(&["check"]), "follow_states fail");
-    let mut server = start.serve();
-    let object = json!({ "id": "ch_1", "object": "charge", "status": "succeeded" });
-    let event = json!({ "id": "evt_1", "type": "charge.succeeded", "created": 1_767_225_600, "data": { "object": object } });
-    send_as_stripe(&server, &event);
-    db.wait_applied();
-    assert_has(
-        &server.start.succeeds(&["events", "show", "evt_1"]),
-        "grant_missing",
-    );
-    grant("grant select, insert, update on webhook_origins to");
-    server.restart();
-    server.start.succeeds(&["events", "redrive", "evt_1"]);
-    eventually("it is handled", || model.counted() == ["evt_1"]);
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn a_detail_names_a_missing_grant_and_is_left_out_without_its_own_on_postgres() {
-    let db = RoleDatabase::postgres();
-    let revoke = |what: &str| db.owned(&format!("revoke {what} from {}", db.receiver_name()));
-    let start = configured(&db.receiver, "");
-    let states = "states = { state = '/status', order = ['new', 'paid'] }";
-    let config = start
-        .read("sekali.toml")
-        .replacen("version_column = \"version\"", states, 1);
-    revoke("all on webhook_origins");
-    let server = start.file("sekali.toml", config).serve();
-    let apply = |id: &str| {
-        hook(id, order(id, 1, "paid")).send(&server);
-        db.wait_applied();
-        server.start.succeeds(&["events", "show", id])
-    };
-    assert_has(&apply("a"), "dead_letter effect_failed (grant_missing)");
-    revoke("update (status_detail) on webhook_inbox");
-    assert_has(&apply("b"), "dead_letter effect_failed\n");
-    assert_has(&server.start.succeeds(&["check"]), "[missing_column_grant]");
-}
-
-/// The receiver remembers handlers, and still calls them if it may not.
+/// The receiver remembers handlers.
 fn watches_handlers(db: &RoleDatabase) {
     let model = Model::start();
     let start = Start::new(&model.config(Route::Message, SOURCE))
@@ -419,74 +366,47 @@ fn watches_handlers(db: &RoleDatabase) {
     server
         .start
         .succeeds(&["destinations", "dismiss", "app", "pay"]);
-    db.owned(&format!(
-        "revoke all on webhook_applications from {}",
-        db.receiver_name()
-    ));
-    post(&server, "shop", &event("b", 2));
-    eventually("the handlers get the event", || model.counted() == ["b"]);
-    assert_has(&server.start.succeeds(&["check"]), "[unwatched_handlers]");
-    assert_has(
-        &server.start.succeeds(&["status"]),
-        "All is well\nnote: the database role may not read webhook_applications",
-    );
-    db.owned(&format!(
-        "revoke all on webhook_fields from {}",
-        db.receiver_name()
-    ));
-    assert_has(&server.start.succeeds(&["check"]), "[unwatched_sources]");
-    assert_has(
-        &server.start.succeeds(&["sources", "types", "--json"]),
-        "\"received\": 2",
-    );
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn handlers_are_watched_with_the_grants_and_run_without_them_on_postgres() {
+fn handlers_are_watched_with_the_grants_on_postgres() {
     watches_handlers(&RoleDatabase::postgres());
 }
 
 #[test]
 #[ignore = "needs MariaDB"]
-fn handlers_are_watched_with_the_grants_and_run_without_them_on_mariadb() {
+fn handlers_are_watched_with_the_grants_on_mariadb() {
     watches_handlers(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
-/// Revokes the grants that 0.1.1 lacks.
-fn orders_by_entity_without_the_grants_for_rows(db: &RoleDatabase) {
-    let start = configured(&db.receiver, "");
-    assert!(!start.succeeds(&["check"]).contains("[missing_grant]"));
-    for table in [
-        "origins",
-        "row_owners",
-        "nodes",
-        "outages",
-        "fitted_effects",
-        "row_keys",
-        "erasure_key",
-        "erasures",
+fn names_each_missing_grant(db: &RoleDatabase) {
+    let start = || configured(&db.receiver, "");
+    let role = db.receiver_name();
+    for grant in [
+        "insert on webhook_origins",
+        "select on webhook_erasures",
+        "delete on webhook_nodes",
+        "update on webhook_applications",
+        "update (seen, last_at, decision) on webhook_variants",
     ] {
-        db.owned(&format!(
-            "revoke all on webhook_{table} from {}",
-            db.receiver_name()
-        ));
+        db.owned(&format!("revoke {grant} from {role}"));
+        assert_has(&start().fails(&["check"]), grant);
+        assert_has(&start().refusal(), grant);
+        db.owned(&format!("grant {grant} to {role}"));
     }
-    assert!(start.succeeds(&["check"]).contains("[missing_grant]"));
-    let server = start.serve();
-    for (id, version) in [("new", 2), ("old", 1)] {
-        hook(id, order("o", version, id)).send(&server);
-        db.wait_applied();
-    }
-    assert_eq!(db.owned("select status from orders"), "new");
-    assert_has(
-        &server.start.succeeds(&["status"]),
-        "All is well\nnote: the database role may not read",
-    );
-    assert_has(
-        &server.start.succeeds(&["events", "list", "--key", "o"]),
-        "old",
-    );
+    start().succeeds(&["check"]);
+
+    let synchronous = || {
+        let config = start().read("sekali.toml");
+        let config = config.replacen("id = \"orders\"", "id = \"orders\"\nmode = \"sync\"", 1);
+        start().file("sekali.toml", config)
+    };
+    let grant = "update (outcome, reason, http_status) on webhook_deliveries";
+    assert_has(&synchronous().refusal(), grant);
+    db.owned(&format!("grant {grant} to {role}"));
+    let server = synchronous().serve();
+    assert_eq!(hook("e", order("o", 1, "paid")).send(&server).status, 200);
 }
 
 /// The keeper erases a person, and the receiver keeps her late event out and lets a new one in.
@@ -611,31 +531,14 @@ fn the_keeper_erases_a_person_on_mariadb() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_grants_of_the_last_release_still_serve_on_postgres() {
-    orders_by_entity_without_the_grants_for_rows(&RoleDatabase::postgres());
+fn a_role_without_a_grant_does_not_serve_on_postgres() {
+    names_each_missing_grant(&RoleDatabase::postgres());
 }
 
 #[test]
 #[ignore = "needs MariaDB"]
-fn the_grants_of_the_last_release_still_serve_on_mariadb() {
-    orders_by_entity_without_the_grants_for_rows(&RoleDatabase::mysql(Flavor::MariaDb));
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn a_command_works_without_the_grant_for_the_audit_log_on_postgres() {
-    let db = RoleDatabase::postgres();
-    let role = db.receiver_name();
-    db.owned(&format!("revoke insert on webhook_audit from {role}"));
-    let start = configured(&db.receiver, "");
-    let server = start.serve();
-    hook("e", order("o", 1, "new")).send(&server);
-    db.wait_applied();
-    let said = server.start.succeeds(&["events", "replay", "e", "--force"]);
-    assert!(said.contains("is not in the audit log"), "{said}");
-    let replays = "select count(*) from webhook_attempts where reason = 'replayed' and attempt = 0";
-    assert_eq!(db.owned(replays), "1");
-    assert_eq!(db.owned("select count(*) from webhook_audit"), "0");
+fn a_role_without_a_grant_does_not_serve_on_mariadb() {
+    names_each_missing_grant(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
@@ -746,4 +649,5 @@ fn assert_asks_for_migrate(url: &str) {
 fn the_roles_of_the_guide_work_on_mysql() {
     serves_and_cannot_rewrite(&RoleDatabase::mysql(Flavor::MySql));
     keeps(&RoleDatabase::mysql(Flavor::MySql));
+    names_each_missing_grant(&RoleDatabase::mysql(Flavor::MySql));
 }

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value, is_same_table};
 use sekali_model::fingerprint::payload_hash;
 use sekali_sources::{Effect, ImportWriteMask, Source};
@@ -162,10 +162,10 @@ impl RowWatch {
 
     /// Takes the rows that were written since the last round out of the findings.
     pub async fn run_round(&mut self, store: &Store) -> Result<()> {
-        let findings = if_granted(store.read(ReadFindings(self.key.clone())).await)?;
-        let Some(mut findings) = findings.filter(|found| !found.rows.by_cause.is_empty()) else {
+        let mut findings = store.read(ReadFindings(self.key.clone())).await?;
+        if findings.rows.by_cause.is_empty() {
             return Ok(());
-        };
+        }
         if findings.at != self.findings_at {
             self.findings_at = findings.at;
             self.after_attempt = findings.rows.after_attempt;

@@ -373,11 +373,9 @@ async fn not_dismissed(
 /// Deletes the objects whose events have arrived.
 /// Otherwise they would count as unhandled again once those events are pruned.
 pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
-    if conn.may("select", "webhook_unhandled").await.step(STEP)? {
-        for (object, state) in not_dismissed(conn, &source.into()).await? {
-            if state == LossState::Arrived {
-                forget(conn, &object.entity).await?;
-            }
+    for (object, state) in not_dismissed(conn, &source.into()).await? {
+        if state == LossState::Arrived {
+            forget(conn, &object.entity).await?;
         }
     }
     Ok(())

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::EventFilter;
 use sekali_model::handled::Registration;
@@ -111,10 +111,8 @@ pub async fn missed_periods(
     id: &ApplicationId,
     handler: &str,
 ) -> Result<Vec<MissedPeriod>> {
-    let records = if_granted(store.read(ReadApplicationRecords).await)?;
-    let record = records
-        .and_then(|mut all| all.remove(id))
-        .unwrap_or_default();
+    let mut records = store.read(ReadApplicationRecords).await?;
+    let record = records.remove(id).unwrap_or_default();
     let mut periods = record.missed_periods();
     periods.retain(|period| period.handler == handler);
     Ok(periods)

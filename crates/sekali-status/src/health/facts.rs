@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_engine::store::{
     FirstImport, PausedDestinations, PausedRow, ReadFirstImport, Stall, read_stalls,
 };
@@ -39,10 +39,8 @@ pub struct HealthFacts {
     /// The sources whose messages to applications are held, each with how far its first import has
     /// come.
     pub(super) held: BTreeMap<String, FirstImport>,
-    pub(super) may_read_nodes: bool,
     /// What the nodes have recorded of each application's handlers.
-    /// `None` if the database role may not read that.
-    pub(super) records: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
+    pub(super) records: BTreeMap<ApplicationId, ApplicationRecord>,
     /// The messages that keep failing, and the variants that await a review.
     pub(super) conditions: AlertConditions,
 }
@@ -54,14 +52,12 @@ impl HealthFacts {
         let traffic = Traffic::read(store).await?;
         let now_ms = traffic.now_ms;
 
-        // Roles from an earlier release lack the newer tables, and must still get the other
-        // problems.
-        let outages = if_granted(store.read(ReadOutages).await)?;
-        let nodes = if_granted(store.read(ReadNodes).await)?;
+        let outages = store.read(ReadOutages).await?;
+        let nodes = store.read(ReadNodes).await?;
         let records = if settings.applications.is_empty() {
-            Some(BTreeMap::new())
+            BTreeMap::new()
         } else {
-            if_granted(store.read(ReadApplicationRecords).await)?
+            store.read(ReadApplicationRecords).await?
         };
 
         let mut held = BTreeMap::new();
@@ -69,11 +65,9 @@ impl HealthFacts {
             .built_sources()
             .filter(|source| source.imports_to_handlers)
         {
-            let first_import = if_granted(store.read(ReadFirstImport(source.id.clone())).await)?;
-            if let Some(open @ (FirstImport::AwaitsWebhook | FirstImport::DueSince(_))) =
-                first_import
-            {
-                held.insert(source.id.to_string(), open);
+            let first_import = store.read(ReadFirstImport(source.id.clone())).await?;
+            if first_import != FirstImport::Complete {
+                held.insert(source.id.to_string(), first_import);
             }
         }
 
@@ -84,12 +78,9 @@ impl HealthFacts {
             paused: store.read(PausedDestinations).await?,
             completeness: read_completeness(store, &with_log).await?,
             stalls: read_stalls(store).await?,
-            outages: outages.unwrap_or_default(),
-            may_read_nodes: nodes.is_some(),
-            nodes: corrected(nodes.unwrap_or_default(), store, settings, now_ms),
-            handlers: records
-                .as_ref()
-                .map_or_else(Vec::new, |records| overviews(records, settings, now_ms)),
+            outages,
+            nodes: corrected(nodes, store, settings, now_ms),
+            handlers: overviews(&records, settings, now_ms),
             records,
             conditions: store.read(ReadAlertConditions).await?,
         })

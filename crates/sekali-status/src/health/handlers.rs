@@ -21,18 +21,10 @@ struct ApplicationGroup<'s> {
 }
 
 pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<DetectedProblem> {
-    let Some(records) = &facts.records else {
-        return vec![DetectedProblem::Note(
-            "the database role may not read webhook_applications, so a missing handler is not \
-             noticed; run the grants again, as `sekali explain missing_grant` shows"
-                .to_owned(),
-        )];
-    };
-
     let nothing = ApplicationRecord::default();
     let mut groups = BTreeMap::<&str, Vec<_>>::new();
     for application in &settings.applications {
-        let record = records.get(&application.id).unwrap_or(&nothing);
+        let record = facts.records.get(&application.id).unwrap_or(&nothing);
         let group = groups.entry(&application.id.destination).or_default();
         group.push((application, record));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_model::text::{counted, shell_word, time};
 
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
@@ -44,7 +44,7 @@ pub(super) async fn read(
         return Ok(Vec::new());
     }
 
-    let mut dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
+    let mut dismissed = store.read(ReadDismissed).await?;
     let mut all = Vec::new();
     for (id, stored) in incidents {
         let mostly_stray = match &stored.strays {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_model::text::{counted, shell_word, time};
 
 use super::{
@@ -40,8 +40,10 @@ fn cause(new_type: Option<&str>) -> String {
 /// A later one may be a real loss.
 pub async fn read_missing_events(store: &Store, source: &Arc<str>) -> Result<MissingEvents> {
     let events = store.read(ReadMissing(source.clone())).await?;
-    let dismissed = if_granted(store.read(ReadDismissed).await)?
-        .and_then(|mut all| all.remove(&**source))
+    let dismissed = store
+        .read(ReadDismissed)
+        .await?
+        .remove(&**source)
         .unwrap_or_default();
     Ok(MissingEvents::new(
         source.clone(),
@@ -87,8 +89,8 @@ async fn last_success(
     source: &WatchedSource,
     job: ProviderJob,
 ) -> Result<Option<i64>> {
-    let findings = if_granted(store.read(ReadFindings(job.key(&source.id))).await)?;
-    Ok(findings.and_then(|findings| findings.checked_at))
+    let findings = store.read(ReadFindings(job.key(&source.id))).await?;
+    Ok(findings.checked_at)
 }
 
 pub(super) fn detect(all: &[LostEventFacts<'_>]) -> Vec<DetectedProblem> {

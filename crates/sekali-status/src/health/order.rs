@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_engine::apply::find_table_lock;
 use sekali_model::text::shell_word;
 use sekali_model::warning::{Warning, WarningCode};
@@ -74,7 +74,7 @@ impl LostOrder {
             return Ok(Vec::new());
         }
 
-        let dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
+        let dismissed = store.read(ReadDismissed).await?;
         let mut by_table = BTreeMap::<_, BTreeSet<OrderPart>>::new();
         for (loss, remedy) in losses {
             let MissingOrderPart {
@@ -148,10 +148,7 @@ async fn find_losses(
     store: &Store,
     sources: &Sources,
 ) -> Result<Vec<(MissingOrderPart, OrderRemedy)>> {
-    let Some(mut candidates) = if_granted(store.read(FindCandidates(sources.clone())).await)?
-    else {
-        return Ok(Vec::new());
-    };
+    let mut candidates = store.read(FindCandidates(sources.clone())).await?;
     let with_statements: Vec<_> = sources
         .iter()
         .filter(|source| !ordered_statements(source).is_empty())

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use sekali_db::Store;
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::store::FirstImport;
 use sekali_model::text::{counted, shell_word};
@@ -42,7 +42,7 @@ pub(super) async fn read<'s>(
     for source in &settings.sources {
         // Roles from an earlier release lack the newer tables, and must still get the other
         // problems.
-        let (jobs, dismissed) = if_granted(read_jobs(store, source).await)?.unwrap_or_default();
+        let (jobs, dismissed) = read_jobs(store, source).await?;
         let mut facts = ProviderFacts {
             source,
             jobs,
@@ -53,8 +53,7 @@ pub(super) async fn read<'s>(
 
         if let Some(built) = &source.built {
             if !built.objects.objects.is_empty() {
-                facts.unhandled = if_granted(store.read(ReadUnhandled(built.id.clone())).await)?
-                    .unwrap_or_default();
+                facts.unhandled = store.read(ReadUnhandled(built.id.clone())).await?;
             }
             if matches!(
                 built.fetch(),

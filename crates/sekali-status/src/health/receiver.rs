@@ -37,7 +37,7 @@ struct AbsenceEvidence {
 pub(super) async fn read(store: &Store, facts: &HealthFacts) -> ReceiverFacts {
     let free_bytes = store.database().free_bytes().and_then(Result::ok);
     let is_disk_full = free_bytes.is_some_and(|free| free < PROBE_BYTES as u64);
-    let is_absent = facts.may_read_nodes && !facts.nodes.running().any(|node| node.receives);
+    let is_absent = !facts.nodes.running().any(|node| node.receives);
     let absence = if is_absent {
         read_absence(
             store,
@@ -84,13 +84,6 @@ pub(super) fn detect(
         );
     }
 
-    if !facts.may_read_nodes {
-        findings.push(DetectedProblem::Note(
-            "the database role may not read webhook_nodes, so it is unknown which servers run; \
-             run the grants again, as `sekali explain missing_grant` shows"
-                .to_owned(),
-        ));
-    }
     findings.extend(
         receiver
             .absence
@@ -160,9 +153,8 @@ impl HealthFacts {
             .unwrap_or_else(|| self.nodes.may_have_unreported())
         {
             let note = "no node reports its status, so it is unknown whether a server runs and \
-                has loaded its config file. A node writes no status if it runs Sekali 0.1.1, is \
-                embedded in a Rust application, or uses a database role that lacks this \
-                release's grants";
+                has loaded its config file. A node writes no status if it is embedded in a Rust \
+                application";
             DetectedProblem::Note(note.to_owned())
         } else {
             no_server(last, self.traffic.now_ms).into()

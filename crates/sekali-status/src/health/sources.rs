@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_engine::store::{
     ReadRefusedSources, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
@@ -33,7 +33,7 @@ pub(super) async fn read(
     settings: &HealthSettings,
 ) -> Result<SourceFacts> {
     let mut senders = SourceFacts {
-        fields: if_granted(store.read(ReadFieldProblems).await)?.unwrap_or_default(),
+        fields: store.read(ReadFieldProblems).await?,
         refused: store.read(ReadRefusedSources).await?,
         contradicted: BTreeMap::new(),
         repeats: BTreeMap::new(),

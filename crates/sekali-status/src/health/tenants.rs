@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_model::tenants::{MAX_NAMED_TENANTS, RefusedTenant, TenantReport};
 use sekali_model::text::{counted, time};
@@ -65,9 +65,10 @@ pub(super) async fn read<'f>(
 
 /// Returns whether a source has events of tenants. A dismissal holds until it gets another event.
 async fn expects_rows(store: &Store, facts: &HealthFacts, source: &str) -> Result<bool> {
-    let dismissed = if_granted(store.read(ReadDismissed).await)?;
-    let dismissed = dismissed
-        .and_then(|mut all| all.remove(source))
+    let dismissed = store
+        .read(ReadDismissed)
+        .await?
+        .remove(source)
         .unwrap_or_default();
     let last_event_at = facts.traffic.last_at(Series::New, source);
     if is_dismissed(&dismissed, NO_ROWS, 0, last_event_at) {

@@ -3,7 +3,7 @@
 //! Nodes share their work. So a staging node on production's database takes some live events, and
 //! stopping it does not bring them back. The period is therefore stored, and outlasts both nodes.
 
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_model::timings;
 use sekali_sources::{Source, Sources};
@@ -72,7 +72,7 @@ pub async fn watch_nodes(store: &Store, sources: &Sources) -> Result<bool> {
     if store.is_alone() {
         return Ok(false);
     }
-    let nodes = if_granted(store.read(ReadLifetimes).await)?.unwrap_or_default();
+    let nodes = store.read(ReadLifetimes).await?;
     let now_ms = nodes.iter().map(|node| node.seen_at).max().unwrap_or(0);
 
     // During a rolling deploy, nodes differ for a moment.
@@ -87,7 +87,7 @@ pub async fn watch_nodes(store: &Store, sources: &Sources) -> Result<bool> {
         return Ok(is_pending);
     }
 
-    let mut all_dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
+    let mut all_dismissed = store.read(ReadDismissed).await?;
     for source in sources.iter() {
         let dismissed = all_dismissed.remove(&*source.id).unwrap_or_default();
         let stored = incidents

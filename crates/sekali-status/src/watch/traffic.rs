@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::is_request;
 
@@ -112,14 +112,9 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Reads the traffic. If the database role may not read the sums, it has only the newest rows.
+    /// Reads the traffic.
     pub async fn read(store: &Store) -> Result<Self> {
-        match store.read(ReadTraffic { with_sums: true }).await {
-            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
-                store.read(ReadTraffic { with_sums: false }).await
-            }
-            traffic => traffic,
-        }
+        store.read(ReadTraffic).await
     }
 
     /// Returns the buckets of a series that are not empty, oldest first.
@@ -292,9 +287,7 @@ impl AuditTable {
     }
 }
 
-struct ReadTraffic {
-    with_sums: bool,
-}
+struct ReadTraffic;
 
 impl Transaction for ReadTraffic {
     type Output = Traffic;
@@ -305,11 +298,7 @@ impl Transaction for ReadTraffic {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Traffic> {
-        let mut traffic = if self.with_sums {
-            Traffic::stored(conn).await?
-        } else {
-            Traffic::default()
-        };
+        let mut traffic = Traffic::stored(conn).await?;
         traffic.now_ms = conn.now_ms().await.step(STEP)?;
         traffic.complete_until = traffic.now_ms;
 

@@ -101,8 +101,6 @@ pub(super) struct BatchWriter {
     pub(super) releaser: LeaseReleaser,
     /// Counts the events in the running commits of all tasks.
     pub(super) in_flight: InFlight,
-    /// Whether the database role has the privileges that [`FastAdmit`] needs.
-    pub(super) has_fast_path: bool,
 }
 
 /// The requests that wait for admission.
@@ -200,10 +198,7 @@ impl BatchWriter {
         // The fast path may leave deliveries for a later commit, which would split a request with
         // several events.
         let has_one_event_each = batch.slots.len() == batch.deliveries.len();
-        if has_one_event_each
-            && self.has_fast_path
-            && FastAdmit::suits(&self.claims.store, &batch.deliveries)
-        {
+        if has_one_event_each && FastAdmit::suits(&self.claims.store, &batch.deliveries) {
             batch = self.commit_on_fast_path(batch).await;
         }
         if batch.slots.is_empty() {

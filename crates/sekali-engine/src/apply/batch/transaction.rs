@@ -65,8 +65,6 @@ pub(crate) struct Apply {
     pub(crate) sources: Sources,
     pub(crate) owners: OwnerCache,
     pub(crate) schema_checks: Arc<SchemaChecks>,
-    /// Whether to store the keys of the events' rows, so that a search for a key finds its events.
-    pub(crate) indexes_row_keys: bool,
     /// All leases of the worker, including those on these events.
     pub(crate) leases: Leases,
     pub(crate) options: BatchOptions,
@@ -248,10 +246,8 @@ impl Apply {
             .collect();
 
         let mut row_keys = Vec::new();
-        if self.indexes_row_keys {
-            for outcome in &batch.done {
-                row_keys.extend(events[outcome.index].row_keys());
-            }
+        for outcome in &batch.done {
+            row_keys.extend(events[outcome.index].row_keys());
         }
 
         // The events that are not in `done` stay in their chunks, under a renewed lease.

@@ -150,18 +150,6 @@ pub(crate) fn dead_letter(matched: &MatchedEvent, failure: &Failure) -> StatusUp
     }
 }
 
-/// Returns the status of a dead letter whose effect needs a table that the database role may not
-/// use.
-pub(crate) fn lacks_grant(matched: &MatchedEvent, message: String) -> StatusUpdate {
-    StatusUpdate {
-        status: Status::DeadLetter,
-        reason: Some(Reason::EffectFailed),
-        detail: Some(Detail::GrantMissing),
-        message: Some(message),
-        ..processed(matched)
-    }
-}
-
 /// Returns the plain status `processed`, on which the other status updates are based.
 fn processed(matched: &MatchedEvent) -> StatusUpdate {
     StatusUpdate {

@@ -142,9 +142,6 @@ impl<'s> SnapshotLoader<'s> {
                 MissingFact::LockRow(id) => rows_to_lock.push(id),
                 MissingFact::LockList(id) => lists_to_lock.push(id),
                 MissingFact::Table(plan_index, fact) => table_facts.push((plan_index, fact)),
-                MissingFact::Grants => {
-                    self.table_owners(conn).await?;
-                }
                 MissingFact::ListParents => {
                     self.snapshot.list_parents = Some(self.list_parents(conn).await?)
                 }

@@ -56,11 +56,10 @@ impl<'s> SnapshotLoader<'s> {
     /// Creates a loader that has locked nothing yet.
     pub fn new(sources: &'s Sources, owners: &OwnerCache, now_ms: i64) -> Self {
         let mut snapshot = Snapshot::new(&sources.tables().schema);
-        if let Some((cached_at, cached)) = &*owners.lock()
-            && cached_at.elapsed() < KEEP_OWNERS
-        {
-            snapshot.owners = Some(cached.clone());
-        }
+        let mut cache = owners.lock();
+        cache.take_if(|(cached_at, _)| cached_at.elapsed() >= KEEP_OWNERS);
+        let (_, cached) = cache.get_or_insert_with(|| (Instant::now(), TableOwners::default()));
+        snapshot.owners = cached.clone();
 
         Self {
             snapshot,
@@ -81,12 +80,8 @@ impl<'s> SnapshotLoader<'s> {
     }
 
     /// Encodes the entries of the rows and lists that have changed.
-    /// Returns none if the database role may not store them.
     pub(crate) fn changed(&self) -> Vec<ChangedOrigins> {
-        match &self.snapshot.owners {
-            Some(owners) if owners.is_stored => self.snapshot.entries.changed(),
-            _ => Vec::new(),
-        }
+        self.snapshot.entries.changed()
     }
 
     /// Stores the entities, rows and lists that have changed.

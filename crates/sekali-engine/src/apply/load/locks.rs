@@ -88,17 +88,13 @@ impl SnapshotLoader<'_> {
         }
 
         // If a list owns a row, the list's entry is locked in place of the row's.
-        let owners = self.table_owners(conn).await?;
-        let is_stored = owners.is_stored;
-        let rows = owners.with_lists(rows);
+        let rows = self.snapshot.owners.with_lists(rows);
         let entries = &mut self.snapshot.entries;
         let wanted = entries.to_lock(&rows, lists);
         if !wanted.is_empty() {
             self.lock_count += 1;
         }
-        let stored = if !is_stored {
-            HashMap::new()
-        } else if self.is_read_only {
+        let stored = if self.is_read_only {
             read_origins(conn, &Vec::from_iter(wanted.keys())).await?
         } else {
             lock_origins(conn, &Vec::from_iter(wanted.keys()), self.now_ms).await?
@@ -151,13 +147,9 @@ impl SnapshotLoader<'_> {
         id: &RowId,
     ) -> Result<SharedRow> {
         self.find_owner(conn, id).await?;
-        let owners = self.table_owners(conn).await?;
-        if !owners.is_stored {
-            return Ok(SharedRow::default());
-        }
 
         // The row's state may be stored in the entry of its parent's list.
-        if let Some((_, Some(list))) = owners.with_lists([id]).pop() {
+        if let Some((_, Some(list))) = self.snapshot.owners.with_lists([id]).pop() {
             self.peek_list(conn, &list).await?;
             if let Some(row) = self.snapshot.entries.state_in_list(&list, id) {
                 return Ok(row);

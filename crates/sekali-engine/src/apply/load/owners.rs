@@ -1,46 +1,27 @@
-//! Finds out who owns the rows of each table, and whether the database role may store the order of
-//! rows at all.
+//! Finds out who owns the rows of each table.
 //!
 //! A row that is keyed by the id of the one entity that writes it is that entity's own row. Its
 //! origins are stored with the entity, which is locked and written anyway. The first event that
 //! writes a table shows which kind of entity, or which list, owns its rows. That answer is stored
-//! in `webhook_row_owners`, and never changes. Both facts are cached between transactions.
+//! in `webhook_row_owners`, and never changes. It is cached between transactions.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_order::{EffectKey, EntryKey, KeyShape, OrderEvent, Owner, RowId, TableOwners};
+use sekali_order::{EffectKey, EntryKey, KeyShape, OrderEvent, Owner, RowId};
 
 use super::loader::SnapshotLoader;
-use crate::store::origins::{claim_owner, may_order_rows, read_owner};
+use crate::store::origins::{claim_owner, read_owner};
 use crate::store::undecodable;
 
 impl SnapshotLoader<'_> {
-    /// Returns the owners that are known.
-    /// If the loader has started without a cache, this first checks the role's grants.
-    pub(super) async fn table_owners(&mut self, conn: &mut Conn<'_>) -> Result<&mut TableOwners> {
-        Ok(match &mut self.snapshot.owners {
-            Some(known) => known,
-            unknown @ None => {
-                let known = TableOwners {
-                    is_stored: may_order_rows(conn).await?,
-                    by_key: BTreeMap::new(),
-                };
-                *self.owners.lock() = Some((Instant::now(), known.clone()));
-                unknown.insert(known)
-            }
-        })
-    }
-
     /// Reads the owner of the rows with this shape of key, unless it is known.
     /// Returns `true` if no write has decided on one yet.
     async fn read_owner(&mut self, conn: &mut Conn<'_>, shape: &Arc<KeyShape>) -> Result<bool> {
-        let known = self.table_owners(conn).await?;
-        if !known.is_stored || known.by_key.contains_key(shape) {
+        let known = &mut self.snapshot.owners;
+        if known.by_key.contains_key(shape) {
             return Ok(false);
         }
 
@@ -96,10 +77,7 @@ impl SnapshotLoader<'_> {
 
         // This transaction may yet be rolled back, so the owner goes into its snapshot only, and
         // not into the cache.
-        self.table_owners(conn)
-            .await?
-            .by_key
-            .insert(id.shape.clone(), owner);
+        self.snapshot.owners.by_key.insert(id.shape.clone(), owner);
         self.has_claimed = true;
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
+use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
@@ -41,9 +41,7 @@ impl Worker {
     pub(crate) async fn replay(self, wake: WakeSignal) {
         let mut stop = self.claims.stop.clone();
         while !*stop.borrow() {
-            let Some(pause) = self.advance_replays().await else {
-                return;
-            };
+            let pause = self.advance_replays().await;
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = wake.wait() => {}
@@ -53,27 +51,17 @@ impl Worker {
     }
 
     /// Runs one batch of each replay.
-    /// Returns the time until the next is due, or `None` if the database role lacks access.
-    async fn advance_replays(&self) -> Option<Duration> {
+    /// Returns the time until the next is due.
+    async fn advance_replays(&self) -> Duration {
         let running = ListReplays {
             status: Some(ReplayStatus::Running),
             limit: MAX_CONCURRENT_REPLAYS,
         };
         let replays = match self.claims.store.read(running).await {
             Ok(replays) => replays,
-            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
-                let error = source.to_string();
-                tracing::warn!(
-                    target: "sekali::worker::replay",
-                    event = "replay.forbidden",
-                    error,
-                    "the database role may not replay events; grant it access to webhook_replays and restart"
-                );
-                return None;
-            }
             Err(error) => {
                 self.claims.store_failed("look for replays", &error);
-                return Some(self.claims.limits.poll);
+                return self.claims.limits.poll;
             }
         };
 
@@ -94,7 +82,7 @@ impl Worker {
                 }
             }
         }
-        Some(pause)
+        pause
     }
 
     /// Runs the next batch of a replay. Returns how long to pause.

@@ -88,16 +88,6 @@ impl Worker {
         self.fail_all(vec![failed], leases).await;
     }
 
-    /// Returns an event's entries for the index of row keys, or none if the database role may not
-    /// write that index.
-    pub(super) fn row_keys(&self, matched: &MatchedEvent) -> Vec<RowKeyEntry> {
-        if self.grants.row_keys {
-            matched.row_keys()
-        } else {
-            Vec::new()
-        }
-    }
-
     /// Records failed attempts in one transaction, and reports them to the observer.
     pub(super) async fn fail_all(&self, all: Vec<FailingEvent<'_>>, leases: &Mutex<Leases>) {
         // The next pause of an event that was already waiting for a row depends on when that wait
@@ -143,7 +133,7 @@ impl Worker {
         took: Duration,
     ) {
         let event = &matched.event;
-        let row_keys = self.row_keys(matched);
+        let row_keys = matched.row_keys();
 
         let age = age(event, self.clock.now_ms());
         let pause = match hold.cause {

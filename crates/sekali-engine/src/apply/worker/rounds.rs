@@ -299,7 +299,7 @@ impl Worker {
                 Ok(None) => failing.push(FailingEvent {
                     event: &matched.event,
                     failure,
-                    row_keys: self.row_keys(matched),
+                    row_keys: matched.row_keys(),
                     took: *took,
                 }),
                 Ok(Some(hold)) => self.hold(matched, leases, hold, *took).await,
@@ -396,7 +396,6 @@ impl Worker {
             sources: self.sources.clone(),
             owners: self.owners.clone(),
             schema_checks: self.schema_checks.clone(),
-            indexes_row_keys: self.grants.row_keys,
             leases,
             options,
             budget,

@@ -177,7 +177,7 @@ async fn set_identity(conn: &mut Conn<'_>, stored: &ClaimedEvent, event: &NewEve
     if !may_change_identity {
         return Err(conflict(format!(
             "{} needs another id, entity or time, which this database role may not change; \
-             see `sekali explain missing_grant`",
+             run this command as the database's owner",
             stored.position.event_id
         )));
     }

@@ -78,10 +78,10 @@ pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Ca
     const OF_KEY: &str =
         "select seq from webhook_row_keys where key_hash = ? and seq < ? order by seq desc";
     let of_entity = format!("{OF_ENTITY} and seq < ? order by seq desc");
-    let mut lists = vec![fetch_limited(conn, &of_entity, &[Value::Text(key), below.into()]).await?];
-    if conn.may("select", row_keys::TABLE).await.step(STEP)? {
-        lists.push(fetch_limited(conn, OF_KEY, &[row_keys::hash(key).into(), below.into()]).await?);
-    }
+    let lists = [
+        fetch_limited(conn, &of_entity, &[Value::Text(key), below.into()]).await?,
+        fetch_limited(conn, OF_KEY, &[row_keys::hash(key).into(), below.into()]).await?,
+    ];
 
     // A list that hit its limit is complete only down to its last entry.
     // So the merged list is cut at the highest such entry.

@@ -81,9 +81,6 @@ impl<'a, 's> EffectDecider<'a, 's> {
             }
             return Ok(());
         };
-        self.require_grants(
-            "each needs the grants on webhook_origins; run the grants script of this version",
-        )?;
 
         // A newer event of the entity may have had the list before rows had origins of their own.
         // Only the entity knows of that write, and not which rows it had, so the whole list is

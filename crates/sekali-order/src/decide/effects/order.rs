@@ -494,7 +494,7 @@ impl<'a, 's> EventOrder<'a, 's> {
         &mut self,
         permission: &mut WritePermission<'s>,
     ) -> Result<Option<(RowId, SharedRow)>> {
-        let is_recorded_with_row = permission.shared.is_some() && self.snapshot.stores_rows()?;
+        let is_recorded_with_row = permission.shared.is_some();
         self.record_with_entity(permission, is_recorded_with_row);
         let Some((id, mut row)) = permission.shared.take() else {
             return Ok(None);

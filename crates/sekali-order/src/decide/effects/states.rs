@@ -45,9 +45,6 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 .keep_application_values(&kept, permission, decision)
                 .map(Some);
         };
-        self.require_grants(
-            "states needs the table webhook_origins; run this release's grants, then redrive",
-        )?;
 
         let event = planned.payment_update(
             self.order.event_origin(),

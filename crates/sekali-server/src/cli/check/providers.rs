@@ -9,7 +9,6 @@ use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_node::config::{ProviderSchedule, ProviderSource};
-use sekali_provider::import::ProbeTables;
 use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_status::findings::ProviderJob;
 use sekali_status::handlers::registrations;
@@ -42,19 +41,6 @@ pub(super) async fn check(
 
     let mut warn =
         |code, message: &str| report.warn(vec![Warning::new(code, message).of_source(&source.id)]);
-    if settings.import.is_some()
-        && store
-            .write(ProbeTables)
-            .await
-            .is_err_and(|error| error.is_forbidden())
-    {
-        warn(
-            WarningCode::CannotImport,
-            "imports fail, because the role may not use webhook_import_marks and \
-             webhook_unhandled; see `sekali explain missing_grant`",
-        );
-    }
-
     let has_other_effects =
         source.effects.len() > source.importing_effects().count() || source.forward().is_some();
     if provider.start().is_none() && has_other_effects {

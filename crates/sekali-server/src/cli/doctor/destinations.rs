@@ -61,7 +61,7 @@ impl TestResults {
             {
                 findings.push(warned(
                     format!("{id}: {}", chain(&error)),
-                    "see `sekali explain missing_grant`",
+                    "`sekali check` names a missing grant",
                 ));
             }
         }

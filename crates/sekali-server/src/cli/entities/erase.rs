@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::customers::sources_if_valid;
 use super::lists::{MAX_LISTED, listed};
-use super::remains::{RemainingData, note_customer_ids_left, note_what_is_left, print_shared};
+use super::remains::{RemainingData, note_what_is_left, print_shared};
 use super::search::{
     SearchMatch, entity_json, entity_row, fail_if_damaged, matches, parse_text, print_matches,
     search,
@@ -377,13 +377,8 @@ impl EraseEntityArgs {
             ));
         }
 
-        note_customer_ids_left(&erased.customer_ids_left);
         if erased.skipped.is_empty() {
-            // A database role with the grants of an earlier release cannot remove customer ids.
-            // That fails only `--customer`: the other forms of the command work with those grants,
-            // and scripts rely on their exit code.
-            let keeps_customer = self.customer.is_some() && !erased.customer_ids_left.is_empty();
-            return if keeps_customer { FAILED } else { DONE };
+            return DONE;
         }
 
         let advice = if self.force {

@@ -136,15 +136,3 @@ pub(super) async fn note_what_is_left(store: &Store, customer: &CustomerKey) -> 
     }
     Ok(())
 }
-
-/// Says which erased events keep their customer id, and how to remove it.
-pub(in crate::cli) fn note_customer_ids_left(seqs: &[i64]) {
-    if !seqs.is_empty() {
-        output::note(&format!(
-            "note: the customer id of {} remains, because the database role lacks this release's \
-             grants; run them as `sekali explain missing_grant` shows, and then \
-             `sekali events erase` for each event, or `sekali entities erase` with --customer",
-            listed(seqs)
-        ));
-    }
-}

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use sekali_db::Store;
-use sekali_db::error::{Error, if_granted};
+use sekali_db::error::Error;
 use sekali_engine::admit::readmit::ReadmissionResult;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Detail, Status};
@@ -351,25 +351,17 @@ impl EraseEventsArgs {
             history.event.event_id
         ));
 
-        let left = store
-            .read(erasure::CustomerIdsLeft(vec![event.seq]))
-            .await?;
-        crate::cli::entities::note_customer_ids_left(&left);
-
         let sources =
             crate::cli::entities::sources_if_valid(&self.event.config.load_for_source(None)?)?;
-        match if_granted(erasure::hide_if_last(&store, &sources, event).await)? {
-            Some(HideResult::HasOtherEvents) => {}
-            Some(HideResult::Everywhere) => {
+        match erasure::hide_if_last(&store, &sources, event).await? {
+            HideResult::HasOtherEvents => {}
+            HideResult::Everywhere => {
                 output::line("it was its entity's last event, so the entity's id is hidden too")
             }
-            Some(HideResult::ExceptInOrder) => output::line(
+            HideResult::ExceptInOrder => output::line(
                 "it was its entity's last event, so the entity's id is hidden too, except in the \
                  records that keep your rows in order; to remove it there as well, run `sekali \
                  entities erase` with that id",
-            ),
-            None => output::note(
-                "note: its entity's id remains, because the database role lacks this release's grants",
             ),
         }
         Ok(DONE)

@@ -97,7 +97,6 @@ fn the_grants_are_printed_as_they_are_in_the_manual() {
             explain(&[script]).out,
             read(&format!("docs/guide/{script}"))
         );
-        explain(&["missing_grant"]).assert(0, &format!("sekali explain {script}"));
     }
 }
 
@@ -120,7 +119,7 @@ fn every_name_that_a_message_or_a_page_gives_is_explained() {
         );
     }
 
-    assert!(names.contains("missing_grant"));
+    assert!(names.contains("grants-postgres.sql") || names.contains("guess"));
     names.retain(|name| explain(&[name]).code != Some(0));
     assert!(names.is_empty(), "{names:?}");
 }

@@ -100,7 +100,7 @@ fn rebuild_rereads_types_and_does_not_swap_if_they_match_no_effect() {
 
 #[test]
 fn a_source_writes_its_revision_if_the_presets_revisions_differ() {
-    let check = |preset: &str, first_line: &str, revision: &str| {
+    let check = |preset: &'static str, first_line: &str, revision: &str| {
         let fixture = Fixture::of(preset);
         let source = fixture
             .source("shop", None)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_db::error::{Result, StepContext as _, if_granted};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value, from_row};
 use sekali_engine::detail_columns;
@@ -76,22 +76,12 @@ fn parse<T: DeserializeOwned + Default>(json: Option<String>) -> T {
 }
 
 impl AllEventTypeStats {
-    /// Reads the statistics. If the database role may not read the stored ones, they cover only the
-    /// newest events.
+    /// Reads the statistics.
     ///
     /// Only the sources in `to_check` are checked for shifted and marked events, and for whether
     /// any event has done something.
     pub(crate) async fn read(store: &Store, to_check: Vec<Arc<Source>>) -> Result<Self> {
-        let read = |with_stored| {
-            store.read(ReadStats {
-                with_stored,
-                to_check: to_check.clone(),
-            })
-        };
-        match if_granted(read(true).await)? {
-            Some(all_stats) => Ok(all_stats),
-            None => read(false).await,
-        }
+        store.read(ReadStats { to_check }).await
     }
 
     /// Reads the statistics and their cursor in one statement, so that they match.
@@ -277,7 +267,6 @@ async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<EventToCoun
 }
 
 struct ReadStats {
-    with_stored: bool,
     to_check: Vec<Arc<Source>>,
 }
 
@@ -292,11 +281,7 @@ impl Transaction for ReadStats {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<AllEventTypeStats> {
         const BEFORE_NEWEST: &str =
             "select seq from webhook_inbox where seq > ? order by seq desc limit 1 offset ?";
-        let mut all_stats = if self.with_stored {
-            AllEventTypeStats::stored(conn).await?
-        } else {
-            AllEventTypeStats::default()
-        };
+        let mut all_stats = AllEventTypeStats::stored(conn).await?;
         let values = [all_stats.cursor.into(), BATCH_LEN.into()];
         let skipped: Option<i64> = conn.query_value(BEFORE_NEWEST, &values).await.step(STEP)?;
         let events = events_after(conn, skipped.unwrap_or(all_stats.cursor)).await?;
