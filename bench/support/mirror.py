@@ -50,7 +50,7 @@ class Product:
 
 def sql(statement: str) -> str:
     """Run a statement, and return its result."""
-    command = ["psql", os.environ["DATABASE_URL"], "-Atqc", statement]
+    command = ["psql", os.environ["DATABASE_URL"], "-Atqc", f"set search_path = public, sekali; {statement}"]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
 

@@ -18,36 +18,48 @@ var (
 
 	//go:embed schema_mysql.sql
 	schemaOfMySQL string
+
+	//go:embed private_postgres.sql
+	revokePublic string
 )
 
 // Migrate creates the library's two tables if they are missing. For a migration tool of your own,
-// the module has the same statements in schema.sql and schema_mysql.sql.
+// the module has the same statements in schema.sql, private_postgres.sql and schema_mysql.sql.
 func (r *Receiver) Migrate(ctx context.Context) error {
 	return r.database.transact(ctx, nil, func(s *store) error {
-		var statements string
+		var statements []string
 		switch s.dialect {
 		case postgres:
 			// Even with "if not exists", creating the index would wait for all running events.
 			const query = "select 1 from pg_class where oid = to_regclass('sekali_positions')"
-			if _, exists, err := s.read(ctx, query); err != nil || exists {
+			_, exists, err := s.read(ctx, query)
+			if err != nil {
 				return err
 			}
 			// Two processes that start together would both try to create a table, and one would
 			// fail.
-			statements = "select pg_advisory_xact_lock(hashtext('sekali_receipts'));" + schema
+			statements = []string{"select pg_advisory_xact_lock(hashtext('sekali_receipts'))"}
+			if !exists {
+				statements = append(statements, split(schema)...)
+			}
+			statements = append(statements, revokePublic)
 		case mysql:
-			statements = schemaOfMySQL
+			statements = split(schemaOfMySQL)
 		case sqlite:
-			statements = schema
+			statements = split(schema)
 		}
 
-		for _, statement := range strings.Split(strings.Trim(statements, ";\n"), ";") {
+		for _, statement := range statements {
 			if _, err := s.tx.ExecContext(ctx, statement); err != nil {
 				return fmt.Errorf("sekali: could not create its tables: %w", err)
 			}
 		}
 		return nil
 	})
+}
+
+func split(statements string) []string {
+	return strings.Split(strings.Trim(statements, ";\n"), ";")
 }
 
 // Prune deletes the receipts that are older than keep, such as [Retention], and returns how many.

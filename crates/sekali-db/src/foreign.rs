@@ -18,6 +18,7 @@ use tokio::sync::mpsc::Sender;
 
 use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::namespace::PLACED;
 use crate::network::driver::Driver;
 use crate::network::tls;
 
@@ -35,8 +36,13 @@ pub async fn query_foreign(database: Database, sql: String, rows: Sender<TextRow
                 .map_err(|_| Error::Closed)?
         }
         Database::Postgres(url) => {
-            from_server::<Postgres>(url, &database, "begin read only", sql, rows, postgres_value)
-                .await
+            // The query may name Sekali's tables, which are seldom on the role's path.
+            let begin = format!(
+                "begin read only; select set_config('search_path', concat_ws(', ', \
+                     nullif(current_setting('search_path'), ''), min(connamespace::regnamespace::text)), true) \
+                 from pg_constraint where conname = '{PLACED}' having count(*) = 1"
+            );
+            from_server::<Postgres>(url, &database, &begin, sql, rows, postgres_value).await
         }
         Database::MySql(url) => {
             from_server::<MySql>(
@@ -78,7 +84,7 @@ fn from_sqlite(path: &Path, sql: &str, rows: &Sender<TextRow>) -> Result<(), DbE
 async fn from_server<DB: Driver>(
     url: &str,
     database: &Database,
-    read_only: &'static str,
+    read_only: &str,
     sql: String,
     rows: Sender<TextRow>,
     value: impl Fn(&DB::Row, usize) -> sqlx::Result<Option<Vec<u8>>>,
@@ -96,7 +102,9 @@ where
         }
     };
 
-    sqlx::raw_sql(read_only).execute(&mut db).await?;
+    sqlx::raw_sql(AssertSqlSafe(read_only))
+        .execute(&mut db)
+        .await?;
     // Preparing fails if the text has several statements.
     // Otherwise the first could allow writes again, and the second could write.
     db.prepare(AssertSqlSafe(sql.clone()).into_sql_str())

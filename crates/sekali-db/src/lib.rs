@@ -115,6 +115,7 @@ pub use guard::Interruption;
 pub use locks::{ForeignLock, LockScope, ReadTableLocks, UsedTable};
 pub use losses::DataLossRisk;
 pub use migrations::Migration;
+pub use namespace::private::revoke_public;
 pub use namespace::survey::NamespaceSurvey;
 pub use network::notifications::ListenerEvent;
 pub use quoting::quoted;

@@ -3,6 +3,8 @@
 //! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what
 //! migrations change.
 //!
+//! Without the key, a new installation gets the namespace `sekali`, and is found there again.
+//!
 //! An *installation* is one complete set of Sekali's tables, views and functions. A [`survey`]
 //! finds every installation in a database, and the module `network::placement` creates or moves
 //! one.
@@ -23,6 +25,7 @@ use crate::error::{Error, Result};
 use crate::settings::{OtherTables, StoreSettings};
 
 pub(crate) mod location;
+pub(crate) mod private;
 pub(crate) mod search_path;
 pub(crate) mod survey;
 

@@ -38,7 +38,7 @@ pub struct StoreSettings {
     /// How the bodies of new events are stored.
     pub compression: Compression,
     /// The PostgreSQL schema that holds Sekali's tables.
-    /// By default, the role's search path decides.
+    /// By default, an existing installation is used, and a new one gets the schema `sekali`.
     pub postgres_schema: Option<String>,
     /// What to do if Sekali's tables are in another PostgreSQL schema.
     pub other_tables: OtherTables,

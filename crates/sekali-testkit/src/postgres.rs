@@ -11,6 +11,9 @@ use crate::server::{Server, database_name, name_in};
 
 mod standby;
 
+/// The `PGOPTIONS` with which a client finds both the test's tables and those of a new installation.
+pub const SEARCH_PATH: &str = "-c search_path=public,sekali";
+
 const USER: &str = "postgres";
 
 /// A PostgreSQL server with databases for tests.
@@ -181,6 +184,7 @@ pub fn try_query(url: &str, sql: &str) -> Result<String, String> {
 pub fn client_of(url: &str) -> Command {
     let mut command = Command::new(program("psql"));
     command.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-d", url]);
+    command.env("PGOPTIONS", SEARCH_PATH);
     command
 }
 

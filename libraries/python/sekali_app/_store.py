@@ -49,6 +49,14 @@ class Transaction(Protocol):
         """Sends the writes that the layer has held back."""
 
 
+# A platform such as Supabase grants each new table to the roles of its public API.
+REVOKE_PUBLIC = """do $$ declare command text; begin for command in
+    select distinct 'revoke all on ' || table_name || ' from ' || grantee from information_schema.table_privileges
+    where table_schema = current_schema() and table_name in ('sekali_receipts', 'sekali_positions')
+        and grantee in ('PUBLIC', 'anon', 'authenticated')
+loop execute command; end loop; end $$"""
+
+
 def schema(dialect: Dialect) -> list[str]:
     is_mysql = dialect == "mysql"
     receipts = "id varchar(64) primary key, token varchar(32) not null, created_at bigint not null, outcome "
@@ -60,6 +68,7 @@ def schema(dialect: Dialect) -> list[str]:
         f"create table if not exists sekali_receipts ({receipts}){engine}",
         *([] if is_mysql else ["create index if not exists sekali_receipts_age on sekali_receipts (created_at)"]),
         f"create table if not exists sekali_positions ({positions}){engine}",
+        *([REVOKE_PUBLIC] if dialect == "postgresql" else []),
     ]
 
 

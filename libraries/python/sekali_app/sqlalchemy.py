@@ -104,7 +104,10 @@ class AsyncHandlers(BaseHandlers):
 
 
 def add_tables(metadata: sa.MetaData) -> None:
-    """Adds the library's tables to yours, so that Alembic creates them and never drops them."""
+    """Adds the library's tables to yours, so that Alembic creates them and never drops them.
+
+    On PostgreSQL, also run `migrate` once, which closes them to a platform's public roles.
+    """
 
     def table(name: str, *rest: sa.schema.SchemaItem) -> None:
         key = sa.Column("id", sa.String(64), primary_key=True)

@@ -45,13 +45,20 @@ const IS_NEWER_ON_MYSQL = "case when entity = ? then cast(entity_order as binary
 const OR_MOVE_ON_MYSQL = `on duplicate key update entity_order = if(${IS_NEWER_ON_MYSQL}, ?, entity_order), entity = if(${IS_NEWER_ON_MYSQL}, ?, entity),
   time_order = if(${IS_NEWER_ON_MYSQL}, ?, time_order), token = if(${IS_NEWER_ON_MYSQL}, values(token), token)`;
 
+/** A platform such as Supabase grants each new table to the roles of its public API. */
+const REVOKE_PUBLIC = `do $$ declare command text; begin for command in
+    select distinct 'revoke all on ' || table_name || ' from ' || grantee from information_schema.table_privileges
+    where table_schema = current_schema() and table_name in ('sekali_receipts', 'sekali_positions')
+        and grantee in ('PUBLIC', 'anon', 'authenticated')
+loop execute command; end loop; end $$`;
+
 export function schema(dialect: Dialect): string[] {
   const key = "id varchar(64) primary key, token varchar(32) not null";
   const receipts = `create table if not exists sekali_receipts (${key}, created_at bigint not null, outcome`;
   const positions = `create table if not exists sekali_positions (${key}, entity varchar(64) not null, entity_order text not null, time_order text not null)`;
-  return dialect === "mysql"
-    ? [`${receipts} longtext not null, index sekali_receipts_age (created_at)) engine = InnoDB`, `${positions} engine = InnoDB`]
-    : [`${receipts} text not null)`, "create index if not exists sekali_receipts_age on sekali_receipts (created_at)", positions];
+  if (dialect === "mysql") return [`${receipts} longtext not null, index sekali_receipts_age (created_at)) engine = InnoDB`, `${positions} engine = InnoDB`];
+  const tables = [`${receipts} text not null)`, "create index if not exists sekali_receipts_age on sekali_receipts (created_at)", positions];
+  return dialect === "postgresql" ? [...tables, REVOKE_PUBLIC] : tables;
 }
 
 /**

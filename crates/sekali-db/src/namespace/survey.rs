@@ -16,6 +16,9 @@ use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::migrations;
 use crate::settings::{OtherTables, StoreSettings};
 
+/// The namespace of a new installation, and the one for a role that has the first as its name.
+const DEFAULT_NAMES: [&str; 2] = ["sekali", "sekali_store"];
+
 /// The namespaces of a database, as one role sees them.
 #[derive(Debug)]
 pub struct NamespaceSurvey {
@@ -114,6 +117,40 @@ impl NamespaceSurvey {
         self.installations().count()
     }
 
+    /// Returns the name of the namespace for a new installation.
+    ///
+    /// A namespace with a role's name is that role's default one, also in the user's application.
+    pub fn new_name(&self) -> &'static str {
+        DEFAULT_NAMES[usize::from(self.role == DEFAULT_NAMES[0])]
+    }
+
+    /// Returns the key that a configuration without `store.schema` has, or `None` if the role's
+    /// search path leads to its tables.
+    ///
+    /// A role whose path begins with another namespace than `public` has one of its own already.
+    /// Two installations may be kept apart that way, and must not both end up in `sekali`.
+    pub(crate) fn default_key(&self, other_tables: &OtherTables) -> Option<&'static str> {
+        let mut on_path = self.on_path().map(|namespace| &*namespace.name);
+        let first = on_path.find(|name| !self.is_on_path_by_accident(name));
+        let has_own_namespace = first.is_some_and(|name| name != "public");
+        if has_own_namespace || self.installation_for(None).is_some() {
+            return None;
+        }
+
+        let name = self.new_name();
+        let is_placed = |name: &&str| {
+            let found = self.installation_for(Some(name));
+            found.is_some_and(|found| found.is_placed)
+        };
+        match other_tables {
+            OtherTables::MoveFrom(_) => None,
+            _ if self.installation_count() == 0 => self.may_create_tables_in(name).then_some(name),
+            // The role that has created the tables may have had another name.
+            OtherTables::Refuse => [name].into_iter().chain(DEFAULT_NAMES).find(is_placed),
+            OtherTables::Ignore => None,
+        }
+    }
+
     /// Returns whether the role may create this namespace.
     pub fn may_create(&self, name: &str) -> bool {
         self.may_create_namespaces && self.may_create_tables_in(name)
@@ -184,7 +221,6 @@ impl NamespaceSurvey {
     }
 
     /// Warns if `store.schema` is not set, but has placed another installation.
-    /// An older release ignores that installation, and creates a second one without asking.
     fn second_installation_warning(&self) -> Option<Warning> {
         let used = &self
             .installation_for(None)

@@ -127,6 +127,15 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         sql: String,
     ) -> impl Future<Output = sqlx::Result<bool>> + Send;
 
+    /// Returns the namespace of a configuration that names none, unless the session's own leads to
+    /// Sekali's tables. Leaves nothing in the session.
+    fn default_namespace(
+        _db: &mut Self::Connection,
+        _settings: &StoreSettings,
+    ) -> impl Future<Output = Result<Option<&'static str>>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// Brings the schema up to date.
     fn migrate(
         db: &mut Self::Connection,

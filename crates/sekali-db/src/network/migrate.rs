@@ -9,7 +9,8 @@ use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _
 
 use super::driver::Driver;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::migrations::{MYSQL, POSTGRES, SCHEMA_VERSION};
+use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION};
+use crate::namespace::private::revoke_public;
 use crate::namespace::{self, qualified};
 use crate::settings::{Schema, StoreSettings};
 
@@ -138,6 +139,8 @@ pub(super) async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbErro
     db.execute("create table if not exists webhook_schema (version bigint primary key)")
         .await?;
     let current = postgres_schema_version(db, None).await?.unwrap_or(0);
+    // This runs before each version is recorded, so that no table of a recorded version is open.
+    let revoke = revoke_public(migrations::relations());
 
     for (index, sql) in POSTGRES
         .iter()
@@ -161,12 +164,14 @@ pub(super) async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbErro
                     db.execute(sqlx::raw_sql(statement)).await.map(drop)?
                 }
             }
+            script(db, revoke.clone()).await?;
             record_version.execute(&mut *db).await?;
             continue;
         }
 
         let mut transaction = sqlx::Connection::begin(&mut *db).await?;
         transaction.execute(sqlx::raw_sql(*sql)).await?;
+        script(&mut transaction, revoke.clone()).await?;
         record_version.execute(&mut *transaction).await?;
         transaction.commit().await?;
     }

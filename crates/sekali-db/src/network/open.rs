@@ -95,6 +95,13 @@ impl<DB: Driver> NetworkStore<DB> {
             .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
         warnings.extend(normal.durability.warnings(&server));
 
+        let mut settings = settings.clone();
+        if settings.postgres_schema.is_none() {
+            let default = DB::default_namespace(&mut db, &settings).await?;
+            settings.postgres_schema = default.map(str::to_owned);
+        }
+        let settings = &settings;
+
         let mut location = DB::locate_tables(&mut db, &normal, settings).await?;
         let namespace = settings.postgres_schema.as_deref();
         let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));

@@ -164,6 +164,14 @@ impl Driver for Postgres {
         Conn::Postgres { db, wire, types }
     }
 
+    async fn default_namespace(
+        db: &mut PgConnection,
+        settings: &StoreSettings,
+    ) -> Result<Option<&'static str>> {
+        let survey = NamespaceSurvey::read(db).await?;
+        Ok(survey.default_key(&settings.other_tables))
+    }
+
     async fn locate_tables(
         db: &mut PgConnection,
         session: &SessionSettings,

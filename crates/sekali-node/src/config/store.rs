@@ -21,7 +21,7 @@ use crate::steps::StepPrinter;
 pub struct StoreConfig {
     /// The database URL. The path in `sqlite:PATH` is relative to the config file.
     pub url: Option<String>,
-    /// The PostgreSQL schema that holds Sekali's tables (the role's default schema).
+    /// The PostgreSQL schema that holds Sekali's tables (`sekali` for a new installation).
     pub schema: Option<String>,
     /// A file of statements that are run at start, such as `create table if not exists`.
     pub setup: Option<PathBuf>,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::stored::{ChangedRows, TableEvent};
 use sekali_model::order::EffectOrder;

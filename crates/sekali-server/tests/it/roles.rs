@@ -7,7 +7,6 @@ use serde_json::json;
 use crate::facts::overtaken;
 use crate::handlers::model::{Model, Route};
 use crate::handlers::operations::{SOURCE, event};
-use crate::handlers::order::{STRIPE, send_as_stripe};
 use crate::handlers::post;
 use crate::support::{Connection, ORDERS, Server, Start, assert_has, eventually, hook, order};
 use crate::{customers, erase, tenants};

@@ -21,6 +21,16 @@ use Throwable;
  */
 final class Store
 {
+    /** A platform such as Supabase grants each new table to the roles of its public API. */
+    private const REVOKE_PUBLIC = <<<'SQL'
+        do $$ declare command text; begin for command in
+            select distinct 'revoke all on ' || table_name || ' from ' || grantee
+            from information_schema.table_privileges
+            where table_schema = current_schema() and table_name in ('sekali_receipts', 'sekali_positions')
+                and grantee in ('PUBLIC', 'anon', 'authenticated')
+        loop execute command; end loop; end $$
+        SQL;
+
     public const RESTORE_AUTOCOMMIT = 'set autocommit = coalesce(@sekali_autocommit, 1)';
 
     private static bool $hasShutdownFunction = false;
@@ -43,10 +53,14 @@ final class Store
         $positions = "create table if not exists sekali_positions ($key, entity varchar(64) not null, "
             . 'entity_order text not null, time_order text not null)';
         $index = 'create index if not exists sekali_receipts_age on sekali_receipts (created_at)';
-        return $driver !== 'mysql' ? ["$receipts text not null)", $index, $positions] : [
-            "$receipts longtext not null, index sekali_receipts_age (created_at)) engine = InnoDB",
-            "$positions engine = InnoDB",
-        ];
+        return match ($driver) {
+            'mysql' => [
+                "$receipts longtext not null, index sekali_receipts_age (created_at)) engine = InnoDB",
+                "$positions engine = InnoDB",
+            ],
+            'pgsql' => ["$receipts text not null)", $index, $positions, self::REVOKE_PUBLIC],
+            default => ["$receipts text not null)", $index, $positions],
+        };
     }
 
     public function migrate(): void

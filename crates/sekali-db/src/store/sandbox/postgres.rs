@@ -11,6 +11,7 @@ use crate::namespace;
 use crate::namespace::search_path::SearchPath;
 use crate::namespace::survey::NamespaceSurvey;
 use crate::network::{migrate, placement};
+use crate::settings::OtherTables;
 use crate::tables::setup::Setup;
 use crate::transaction::Transaction as _;
 
@@ -33,8 +34,8 @@ impl PostgresOuterTransaction {
     pub(super) async fn open(db: &mut DirectConnection, key: Option<&str>) -> Result<Self> {
         key.map(namespace::check_name).transpose()?;
         let mut search_path = None;
-        if let Some(key) = key
-            && let Some(survey) = db.survey().await?
+        if let Some(survey) = db.survey().await?
+            && let Some(key) = key.or(survey.default_key(&OtherTables::Refuse))
             && survey.suits_sandbox(key)
         {
             let path = search_path.insert(survey.search_path(key, false));

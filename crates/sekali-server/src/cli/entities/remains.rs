@@ -12,7 +12,7 @@ use sekali_terminal::output;
 use serde_json::Value;
 
 use super::customers::{CustomerEvents, LinkedEvents, erase_entity_command, print_customers};
-use super::lists::{MAX_LISTED, listed};
+use super::lists::MAX_LISTED;
 
 /// The data that an erasure plan leaves of the customers of its events.
 /// It must be read before the plan is executed.

@@ -6,6 +6,7 @@ use crate::support::{Kind, Server, Start, TestStore, assert_has, at_once, eventu
 
 const GRANTS: &str = include_str!("../../../../../docs/guide/grants-postgres.sql");
 const OWN: &str = "schema = 'sekali'";
+const PUBLIC: &str = "schema = 'public'";
 const SETUP: &str = "create table if not exists orders (id text primary key);
     create table if not exists runs (default_schema text)";
 const SOURCE: &str = r#"
@@ -54,6 +55,12 @@ fn assert_applies(store: &TestStore, server: &Server, id: &str) {
     eventually("the event is applied", || store.query(&row) == id);
 }
 
+/// Creates an installation as a role does that may not create a schema.
+fn install_in_public(store: &TestStore) {
+    node(store, PUBLIC).succeeds(&["migrate"]);
+    store.run("alter table webhook_schema drop constraint if exists placed_by_store_schema");
+}
+
 /// Lists the tables, views, indexes, sequences and functions of a schema.
 fn objects(store: &TestStore, schema: &str) -> String {
     store.query(&format!(
@@ -64,6 +71,7 @@ fn objects(store: &TestStore, schema: &str) -> String {
 
 pub(super) fn moves_there_and_back(store: &TestStore) {
     store.run("create table webhook_once (id text)");
+    install_in_public(store);
     let running = node(store, "").serve();
     assert_applies(store, &running, "first");
     let before = objects(store, "public");
@@ -84,7 +92,7 @@ pub(super) fn moves_there_and_back(store: &TestStore) {
     let changed = postgres::try_query(&store.url, "update sekali.webhook_payloads set body = ''");
     assert_has(&changed.unwrap_err(), "append only");
 
-    assert_has(&node(store, "").refusal(), "--move-from sekali");
+    assert_eq!(send(&node(store, "").serve(), "second"), 200);
     node(store, "").succeeds(&["migrate", "--move-from", "sekali"]);
     assert_eq!(objects(store, "public"), before);
     assert_eq!(objects(store, "sekali"), "");
@@ -99,6 +107,66 @@ pub(super) fn moves_there_and_back(store: &TestStore) {
 #[ignore = "needs PostgreSQL"]
 fn tables_move_there_and_back_on_postgres() {
     moves_there_and_back(&TestStore::on(Kind::Postgres));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_new_installation_gets_a_schema_if_its_role_may_create_one_on_postgres() {
+    let store = &TestStore::on(Kind::Postgres);
+    assert_applies(store, &node(store, "").serve(), "first");
+    assert_eq!(objects(store, "public"), "orders\norders_pkey\nruns");
+    assert_eq!(
+        store.query("select event_id from sekali.sekali_events"),
+        "first"
+    );
+
+    let store = &TestStore::on(Kind::Postgres);
+    let role = role_name();
+    store.run(&format!(
+        "create role {role} login; grant create on schema public to {role}"
+    ));
+    assert_applies(
+        store,
+        &node_at(store, &url_of(store, &role), "").serve(),
+        "first",
+    );
+    // It stays there for a role that could create one.
+    assert_eq!(send(&node(store, "").serve(), "first"), 200);
+    assert_eq!(store.query("select to_regnamespace('sekali')"), "");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_platforms_public_roles_get_no_rights_on_postgres() {
+    const OPEN: &str = "select string_agg(distinct relname, ' ') from pg_class, aclexplode(relacl) acl
+        where acl.grantee in (0, 'anon'::regrole, 'authenticated'::regrole) and relnamespace = 'public'::regnamespace";
+    let store = &TestStore::on(Kind::Postgres);
+    for role in ["anon", "authenticated"] {
+        store.run(&format!(
+            "do $$ begin create role {role}; exception when duplicate_object or unique_violation then null; end $$"
+        ));
+    }
+    store.run(
+        "alter default privileges grant all on tables to public, anon, authenticated;
+         alter default privileges grant all on sequences to anon",
+    );
+    node(store, PUBLIC).succeeds(&["migrate"]);
+    assert_eq!(store.query(OPEN), "orders runs");
+
+    let start = Start::new("");
+    start.succeeds(&[
+        "init",
+        "new.toml",
+        "--preset",
+        "stripe",
+        "--store",
+        &store.url,
+        "--table",
+        "customers",
+    ]);
+    store.run(&start.read("schema.sql"));
+    assert_eq!(store.query("table customers"), "");
+    assert_eq!(store.query(OPEN), "orders runs");
 }
 
 #[test]
@@ -130,7 +198,10 @@ fn commands_follow_the_key_on_postgres() {
     assert_has(&own.fails(&test), "Sekali has received events");
     own.succeeds(&["rebuild", "orders"]);
     assert_eq!(store.query("table orders"), "first");
-    for key in ["", "schema = 'mistyped'"] {
+    assert_has(&node(store, "").succeeds(&["events", "list"]), "first");
+    let own_keys = "select event_id from webhook_inbox";
+    node(store, "").succeeds(&["import-keys", "orders", "--query", own_keys]);
+    for key in [PUBLIC, "schema = 'mistyped'"] {
         for command in ["check", "doctor", "status", "migrate"] {
             assert_has(
                 &node(store, key).fails(&[command]),
@@ -169,7 +240,7 @@ fn a_second_set_does_not_take_over_a_node_on_postgres() {
 fn only_one_of_two_racing_keys_creates_tables_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     let created = at_once(2, |index| {
-        let node = node(store, ["", OWN][index]);
+        let node = node(store, [PUBLIC, OWN][index]);
         node.command(&["migrate"])
             .output()
             .unwrap()
@@ -244,7 +315,7 @@ fn grants_follow_the_key_and_survive_a_move_on_postgres() {
     );
     assert_has(
         &node_at(store, &receiver, "").refusal(),
-        "tables are in the schema sekali",
+        "may not use the schema sekali",
     );
     store.run(
         &["receiver", "keeper", "reader"]
@@ -297,7 +368,7 @@ fn init_writes_the_key_only_if_it_will_work_on_postgres() {
     ] {
         assert!(!init(url, &[]).contains("schema ="), "{url}");
     }
-    node(store, "").succeeds(&["migrate"]);
+    install_in_public(store);
     assert!(!init(&store.url, &[]).contains("schema ="));
     node(store, OWN).succeeds(&["migrate", "--move-from", "public"]);
     let printed = init(&store.url, &["--table", "customers"]);

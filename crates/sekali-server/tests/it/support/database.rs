@@ -375,6 +375,7 @@ impl Database {
                 let mut command = Command::new(program("psql", "postgresql", &[]));
                 command.args(["-X", "-q", "-A", "-t", "-h", "127.0.0.1", "-U", "postgres"]);
                 command.args(["-p", &port, "-d", NAME]);
+                command.env("PGOPTIONS", sekali_testkit::postgres::SEARCH_PATH);
                 command
             }
             Kind::MySql(_) => {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use sekali_db::{Database, Table};
+use sekali_db::{Database, Table, revoke_public};
 use sekali_sources::check_name;
 use sekali_verify::FieldKind;
 
@@ -139,6 +139,19 @@ impl NewTable {
             };
             let _ = write!(sql, ",\n    {} {kind}", quoted(&column.name));
         }
-        sql + "\n);\n"
+        sql += "\n);\n";
+        let Database::Postgres(_) = database else {
+            return sql;
+        };
+
+        // `store.setup` runs at every start, and must leave the user's later grants alone.
+        let table = quoted(name);
+        format!(
+            "do $$ begin if to_regclass('{}') is null then\n\
+             {sql}-- A platform's public API can neither read nor write the table.\n\
+             {}end if; end $$;\n",
+            table.replace('\'', "''"),
+            revoke_public([&*table])
+        )
     }
 }

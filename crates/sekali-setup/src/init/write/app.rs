@@ -349,6 +349,22 @@ impl Project {
             let lib = files::place(framework, folder, "lib");
             steps.push(framework.application_steps(application, drizzle, &lib));
         }
+
+        let has_handlers = matches!(target, Target::Existing);
+        let mut files = files::list(framework, application, source, has_handlers, drizzle);
+        // The library closes its own tables, unless Prisma's migration creates them.
+        let has_open_tables =
+            application.is_some() || (!has_handlers && matches!(framework, Framework::Nextjs));
+        let may_be_postgres = drizzle.is_none_or(|drizzle| drizzle.dialect() == "postgresql");
+        if has_open_tables && may_be_postgres {
+            files.push(files::private_script(framework, application, source));
+            steps.push(format!(
+                "psql \"$DATABASE_URL\" -f {}     # only on PostgreSQL: closes the new tables to a \
+                 platform's public API",
+                files::PRIVATE_SCRIPT
+            ));
+        }
+
         steps.push(match target {
             Target::New { in_container } => start_steps(in_container),
             Target::Existing => {
@@ -356,10 +372,9 @@ impl Project {
             }
         });
 
-        let has_handlers = matches!(target, Target::Existing);
         Ok(Self {
             framework,
-            files: files::list(framework, application, source, has_handlers, drizzle),
+            files,
             steps,
         })
     }

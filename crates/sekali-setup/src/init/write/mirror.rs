@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail, ensure};
-use sekali_db::{Database, is_same_table};
+use sekali_db::{Database, is_same_table, revoke_public};
 use sekali_model::text::shell_word;
 use sekali_sources::objects::{ObjectApi, ObjectDescription};
 use sekali_verify::{FieldKind, PayloadObject, Payloads, Preset};
@@ -347,12 +347,14 @@ impl MirrorTable {
             return sql;
         }
 
+        let revoke = revoke_public([&*table]);
         // `store.setup` runs at every start.
         // Outside of the `if`, these statements would lock a table that is in use.
         format!(
             "do $$ begin if to_regclass('{table}') is null then\n\
              {sql}-- Only the table's owner can read it, and not a platform's public API.\n\
              alter table {table} enable row level security;\n\
+             {revoke}\
              -- lz4 is faster than the default compression. \
              A server that lacks it keeps the default.\n\
              begin execute 'alter table {table} alter column data set compression lz4';\n\

@@ -18,14 +18,7 @@ pub(crate) async fn line(config: &Config) -> String {
 
 /// Chooses a new schema only for a database that has none of Sekali's tables.
 fn choose(survey: &NamespaceSurvey) -> Option<&str> {
-    // A schema with the name of a role is that role's default schema, also in the user's
-    // application.
-    let new = if survey.role() == "sekali" {
-        "sekali_store"
-    } else {
-        "sekali"
-    };
-
+    let new = survey.new_name();
     match survey.installation_count() {
         0 if survey.may_create(new) => Some(new),
         0 => None,

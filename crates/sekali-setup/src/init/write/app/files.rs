@@ -12,6 +12,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use sekali_db::revoke_public;
 use sekali_model::clock::Clock;
 use sekali_terminal::output;
 
@@ -189,6 +190,8 @@ impl Application {
     }
 }
 
+pub(super) const PRIVATE_SCRIPT: &str = "private.sql";
+
 pub(super) struct AppFile {
     path: &'static str,
     text: String,
@@ -264,6 +267,42 @@ pub(super) fn list(
         .into_iter()
         .map(|(path, text)| file(path, for_source(text)))
         .collect()
+}
+
+/// Returns the script that closes the new tables on PostgreSQL.
+///
+/// It is a file of its own, because most of the frameworks generate their migrations from models,
+/// which cannot revoke anything.
+pub(super) fn private_script(
+    framework: Framework,
+    application: Option<Application>,
+    source: &str,
+) -> AppFile {
+    let mut tables = vec!["sekali_receipts".to_owned(), "sekali_positions".to_owned()];
+    if let Some(application) = application {
+        let own: &[&str] = match (framework, application.name) {
+            (Framework::Django, "billing") => &["billing_customer", "billing_creditpack"],
+            (Framework::Django, _) => &["shop_product", "shop_order", "shop_payment"],
+            (_, "billing") => &["customers", "credit_packs"],
+            _ => &["products", "orders", "payments"],
+        };
+        tables.extend(own.iter().map(|name| (*name).to_owned()));
+        tables.extend(
+            application
+                .mirrored_kind
+                .map(|kind| table_name(source, kind)),
+        );
+    }
+
+    let revoke = revoke_public(tables.iter().map(String::as_str));
+    AppFile {
+        path: PRIVATE_SCRIPT,
+        text: format!(
+            "-- A platform such as Supabase grants each new table to the roles of its public API.\n\
+             -- Run this on PostgreSQL after the migrations that create these tables.\n{revoke}"
+        ),
+        is_addition: false,
+    }
 }
 
 /// Lists the templates of one layer, each with its path in the user's project.
