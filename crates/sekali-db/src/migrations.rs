@@ -7,22 +7,16 @@
 //! 1. Add a file with the next number to each folder of `migrations/`.
 //!    `crates/sekali/tests/it/own_store/schema.rs` compares the three schemas.
 //! 2. Add a new table, or a column that is updated, to `docs/guide/grants-postgres.sql` and
-//!    `docs/guide/grants-mysql.sql`. What worked with the former grants must still work: see
-//!    `0013_facts.sql` and `Conn::may_update`.
+//!    `docs/guide/grants-mysql.sql`. `serve` checks its role against them.
 //! 3. If it holds a sender's content, let `Erase` and `Prune` clear it.
-//! 4. Describe it in `migrations/README.md`, which a test checks, and in the next version's upgrade
-//!    notes.
+//! 4. Describe it in `migrations/README.md`, which a test checks.
 //!
-//! Old and new nodes run together during an upgrade. So a new column is nullable and has no
-//! default. An old node leaves it null and never clears it.
+//! No node runs during a migration, so it may lock tables. But no webhook is received either, so it
+//! must take less than a minute with five million events. Convert stored data once, here, so that
+//! no other code has to know its former shape.
 //!
-//! A migration must not hold a lock on a large table:
-//!
-//! - On PostgreSQL and MySQL, start the file with `-- concurrently`. Each statement then runs
-//!   alone, and is repeated if it cannot get its lock soon, so it must be repeatable.
-//! - On PostgreSQL, write `add column if not exists` and `create index concurrently`.
-//! - On MySQL, add a column without naming an algorithm, which is instant. Add an index with
-//!   `algorithm = inplace, lock = none`.
+//! MySQL commits each statement by itself. Start its file with `-- concurrently`, so that an
+//! interrupted migration skips what is done.
 //!
 //! A column of the inbox also needs code:
 //!
@@ -36,6 +30,11 @@
 //!   `sekali-status/src/reports/history.rs`.
 
 use std::sync::LazyLock;
+
+use crate::error::{Error, Result};
+use crate::settings::Schema;
+
+pub(crate) mod gate;
 
 include!(concat!(env!("OUT_DIR"), "/migrations.rs"));
 
@@ -58,6 +57,28 @@ impl Migration {
             to: SCHEMA_VERSION,
         })
     }
+}
+
+/// Returns whether opening a store has to run migrations. Fails if the schema is newer than this
+/// program, or older than `schema` allows.
+pub(crate) fn should_run(schema: Schema, current: usize) -> Result<bool> {
+    let problem = match schema {
+        _ if current > SCHEMA_VERSION => format!(
+            "the schema has version {current}, but this program only supports up to {SCHEMA_VERSION}; upgrade Sekali"
+        ),
+        _ if current == SCHEMA_VERSION => return Ok(false),
+        Schema::Migrate => return Ok(true),
+        Schema::Make => return Ok(current == 0),
+        Schema::Any => return Ok(false),
+        Schema::Expect if current == 0 => {
+            "there are no tables yet; run `sekali serve` or `sekali migrate` to create them"
+                .to_owned()
+        }
+        Schema::Expect => format!(
+            "the schema has version {current}, this program needs {SCHEMA_VERSION}; run `sekali migrate`"
+        ),
+    };
+    Err(Error::Conflict { problem })
 }
 
 /// Returns the names of Sekali's tables and views, which are the same on every database.

@@ -41,10 +41,8 @@ use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::migrations::Migration;
 use crate::priority::Priority;
 use crate::session::{CommitMode, SessionSettings};
-use crate::settings::Compression;
 
 pub(crate) mod driver;
-mod fillfactor;
 mod lookout;
 pub(crate) mod migrate;
 pub(crate) mod mysql;
@@ -79,10 +77,7 @@ pub(crate) struct NetworkStore<DB: Driver> {
     /// transaction.
     comments_steps: bool,
     pub(crate) warnings: Vec<Warning>,
-    /// The migration that was run when the store was opened.
-    pub(crate) migration: Option<Migration>,
-    /// The configured compression, if every node can read it.
-    pub(crate) compression: Compression,
+    pub(crate) due_migration: Option<Migration>,
     pub(crate) max_packet: Option<usize>,
     /// Whether the server was a member of a MySQL cluster when the store was opened.
     pub(crate) is_cluster: bool,
@@ -180,7 +175,8 @@ impl<DB: Driver> NetworkStore<DB> {
                 Err(error) if !leaves_usable(error) => {}
                 _ => {
                     if self.comments_steps {
-                        let ended = DB::finds(pooled.connection(), "/* end */".to_owned()).await;
+                        let ended =
+                            DB::run_plain(pooled.connection(), "/* end */".to_owned()).await;
                         pooled.is_dirty |= ended.is_err();
                     }
                     pooled.release();
@@ -235,7 +231,7 @@ impl<DB: Driver> NetworkStore<DB> {
         }
 
         if self.comments_steps {
-            DB::finds(db, format!("/* begin {} */", transaction.step)).await?;
+            DB::run_plain(db, format!("/* begin {} */", transaction.step)).await?;
         }
         let begun = if autocommits {
             BeginReply::default()

@@ -19,7 +19,7 @@ pub struct StoreSettings {
     pub clock: Clock,
     /// Whether this process serves the SQLite file. Only one process can.
     pub exclusive: bool,
-    /// Whether to migrate or check the schema on a database server.
+    /// Whether to create or check the schema.
     pub schema: Schema,
     /// How long to wait for a database that is not reachable yet.
     pub connect_within: Duration,
@@ -78,11 +78,13 @@ impl StoreSettings {
     }
 }
 
-/// How opening a store treats the schema. A SQLite file is always migrated.
+/// How opening a store treats the schema. An empty SQLite file always gets its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schema {
-    /// Migrates the schema.
+    /// Creates missing tables, and leaves older ones to [`Store::migrate`](crate::Store::migrate).
     Make,
+    /// Also migrates older tables, without the checks of that method.
+    Migrate,
     /// Fails if the schema is not up to date.
     Expect,
     /// Accepts a missing or outdated schema.
@@ -127,7 +129,7 @@ fn pooler_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Compression {
-    /// As they arrived, so that SQL and nodes of 0.1.1 can read them.
+    /// As they arrived, so that SQL can read them.
     #[default]
     None,
     /// As zstd frames, except for short ones.

@@ -31,9 +31,9 @@ use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
-use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE};
+use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE, should_run};
 use crate::priority::Priority;
-use crate::settings::StoreSettings;
+use crate::settings::{Schema, StoreSettings};
 
 pub(crate) mod backup;
 mod checkpoint;
@@ -42,6 +42,7 @@ pub(crate) mod inspect;
 mod log;
 
 use checkpoint::CheckpointState;
+pub(crate) use file::is_served;
 use file::{OpenFiles, lock, refuse_other_link};
 
 /// The maximum number of transactions in each queue.
@@ -73,7 +74,7 @@ pub(crate) struct SqliteStore {
     writer: WriterThread,
     path: PathBuf,
     clock: Clock,
-    pub(crate) migration: Option<Migration>,
+    pub(crate) due_migration: Option<Migration>,
     // The lock is held as long as the store exists.
     // The operating system releases it when the process ends, even in a crash.
     _lock: Option<ServeLock>,
@@ -99,9 +100,8 @@ impl SqliteStore {
         refuse_other_link(path, options.exclusive)?;
 
         let mut db = open_writer(path).step("open the database")?;
-        let migration = Migration::from_version(migrate(&mut db)?);
         Ok(Self {
-            migration,
+            due_migration: Migration::from_version(migrate(&mut db, options.schema)?),
             writer: WriterThread::start(db, path, options)?,
             readers: Arc::default(),
             free_readers: Arc::new(Semaphore::new(MAX_READERS)),
@@ -430,9 +430,8 @@ fn open_reader(path: &Path) -> Result<Connection, DbError> {
     Ok(db)
 }
 
-/// Migrates the schema, and returns the version that it had.
-/// Fails if the schema is newer than this program.
-pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
+/// Creates or migrates the tables as far as `schema` allows, and returns their version afterwards.
+pub(crate) fn migrate(db: &mut Connection, schema: Schema) -> Result<usize> {
     const STEP: &str = "bring the schema up to date";
     let transaction = db
         .transaction_with_behavior(rusqlite::TransactionBehavior::Immediate)
@@ -444,12 +443,8 @@ pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
         .step(STEP)?;
     let version = usize::try_from(version).unwrap_or(usize::MAX);
 
-    if version > SCHEMA_VERSION {
-        return Err(Error::Conflict {
-            problem: format!(
-                "the schema has version {version}, but this program only supports up to {SCHEMA_VERSION}; upgrade Sekali"
-            ),
-        });
+    if version > 0 && !should_run(schema, version)? {
+        return Ok(version);
     }
 
     for (index, sql) in SQLITE.iter().enumerate().skip(version) {
@@ -467,5 +462,5 @@ pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
             .step(STEP)?;
     }
     transaction.commit().map_err(DbError::from).step(STEP)?;
-    Ok(version)
+    Ok(SCHEMA_VERSION)
 }

@@ -1,8 +1,8 @@
 //! The handle on an open database.
 //! It passes each transaction to its backend, and runs no SQL itself.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use sekali_model::clock::Clock;
@@ -23,6 +23,8 @@ use crate::{namespace, network, sqlite};
 
 pub(crate) mod sandbox;
 
+mod upgrade;
+
 use sandbox::session::SharedSession;
 
 /// A handle on the database; clones share it.
@@ -36,6 +38,7 @@ struct StoreState {
     options: StoreSettings,
     /// Whether an engine has already started on this store.
     is_used: AtomicBool,
+    due_migration: Mutex<Option<Migration>>,
     supervisor: Supervisor,
 }
 
@@ -46,9 +49,30 @@ enum Backend {
     Sandbox(SharedSession),
 }
 
+impl Backend {
+    async fn open(options: &StoreSettings) -> Result<Self> {
+        Ok(match &options.database {
+            Database::Sqlite(path) => Self::Sqlite(sqlite::SqliteStore::open(path, options)?),
+            Database::Postgres(url) => {
+                Self::Postgres(network::PostgresStore::open(url, options).await?)
+            }
+            Database::MySql(url) => Self::MySql(network::MySqlStore::open(url, options).await?),
+        })
+    }
+
+    fn due_migration(&self) -> Option<Migration> {
+        match self {
+            Self::Sqlite(store) => store.due_migration,
+            Self::Postgres(store) => store.due_migration,
+            Self::MySql(store) => store.due_migration,
+            Self::Sandbox(_) => None,
+        }
+    }
+}
+
 impl Store {
-    /// Opens the database. Depending on the settings, also migrates the schema and takes SQLite's
-    /// serving lock.
+    /// Opens the database. Depending on the settings, also creates missing tables and takes
+    /// SQLite's serving lock. The tables of an earlier version are migrated when an engine starts.
     pub async fn open(options: StoreSettings) -> Result<Self> {
         if options.pooler == Pooler::Transaction
             && !matches!(options.database, Database::Postgres(_))
@@ -59,19 +83,14 @@ impl Store {
         }
         namespace::check_settings(&options)?;
 
-        let backend = match &options.database {
-            Database::Sqlite(path) => Backend::Sqlite(sqlite::SqliteStore::open(path, &options)?),
-            Database::Postgres(url) => {
-                Backend::Postgres(network::PostgresStore::open(url, &options).await?)
-            }
-            Database::MySql(url) => Backend::MySql(network::MySqlStore::open(url, &options).await?),
-        };
-        Ok(Self::new(backend, options))
+        Self::check_lock_holder(&options).await?;
+        Ok(Self::new(Backend::open(&options).await?, options))
     }
 
     fn new(backend: Backend, options: StoreSettings) -> Self {
         Self {
             inner: Arc::new(StoreState {
+                due_migration: Mutex::new(backend.due_migration()),
                 backend,
                 options,
                 is_used: AtomicBool::new(false),
@@ -87,11 +106,7 @@ impl Store {
 
     /// Returns how the bodies of new events are stored.
     pub fn compression(&self) -> Compression {
-        match &self.inner.backend {
-            Backend::Sqlite(_) | Backend::Sandbox(_) => self.inner.options.compression,
-            Backend::Postgres(store) => store.compression,
-            Backend::MySql(store) => store.compression,
-        }
+        self.inner.options.compression
     }
 
     /// Returns the supervisor of the tasks that use this store.
@@ -238,16 +253,6 @@ impl Store {
             Backend::Sqlite(_) | Backend::Sandbox(_) => &[],
             Backend::Postgres(store) => &store.warnings,
             Backend::MySql(store) => &store.warnings,
-        }
-    }
-
-    /// Returns the migration that opening the store has run, if any.
-    pub fn migration(&self) -> Option<Migration> {
-        match &self.inner.backend {
-            Backend::Sqlite(store) => store.migration,
-            Backend::Postgres(store) => store.migration,
-            Backend::MySql(store) => store.migration,
-            Backend::Sandbox(_) => None,
         }
     }
 

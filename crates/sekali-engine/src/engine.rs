@@ -7,6 +7,7 @@ use std::time::Duration;
 use sekali_db::error::{Error, Result};
 use sekali_db::{Conn, RequireGrants, Store, Transaction};
 use sekali_model::clock::Clock;
+use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
 use sekali_model::observer::{Observer, Silent};
 use sekali_model::warning::WarningCommand;
@@ -119,6 +120,10 @@ impl Engine {
                 "only `sekali serve` can fetch",
             ));
         }
+
+        let editions = options.sources.iter().map(|source| source.edition);
+        let edition = editions.reduce(Option::and).flatten();
+        migrate(&store, &options, edition).await?;
         Self::start_fetching(store, options, Fetchers::default()).await
     }
 
@@ -136,6 +141,7 @@ impl Engine {
             );
         }
 
+        check_grants(&store, &options.sources, &options.destinations).await?;
         let schema_checks = Arc::new(check_config(&store, &options).await?);
 
         // Only one process serves a SQLite file. So the first engine of this process knows that any
@@ -543,7 +549,6 @@ async fn check_config(store: &Store, options: &EngineOptions) -> Result<SchemaCh
         workers,
         ..
     } = options;
-    check_grants(store, sources, destinations).await?;
     let schema_checks = if runs_effects(sources, *workers) {
         SchemaChecks::check(store, sources).await?
     } else {
@@ -553,6 +558,24 @@ async fn check_config(store: &Store, options: &EngineOptions) -> Result<SchemaCh
     sources.check_destinations(destinations)?;
     check_retired(store, sources, destinations, retired).await?;
     Ok(schema_checks)
+}
+
+/// Runs the migration that is due, unless an engine could not start with these options.
+/// The earlier version can still serve the database after such a refusal.
+pub async fn migrate(
+    store: &Store,
+    options: &EngineOptions,
+    edition: Option<Edition>,
+) -> Result<()> {
+    if store.due_migration().is_none() {
+        return Ok(());
+    }
+    options.sources.check_destinations(&options.destinations)?;
+    // Any other error means that the schema is too old for a check.
+    if let Err(error @ Error::Config { .. }) = check_config(store, options).await {
+        return Err(error);
+    }
+    store.migrate(edition).await
 }
 
 /// Returns whether an engine runs effects. One that only receives may lack access to their tables.

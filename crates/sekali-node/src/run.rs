@@ -9,8 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use sekali_db::error::DbErrorKind;
 use sekali_db::error::Error;
-use sekali_db::{Database, Migration, Schema, Setup, Store, StoreSettings};
-use sekali_terminal::output;
+use sekali_db::{Database, Schema, Setup, Store, StoreSettings};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -29,11 +28,13 @@ mod reload;
 mod serving;
 mod setup;
 mod units;
+mod upgrade;
 
 pub use prune::prune_all;
 pub use reload::Reload;
 use reload::Reloader;
 use serving::{ProcessState, RunningServices};
+pub use upgrade::validate;
 
 /// How long a shutdown keeps accepting connections and answering 503, so that a load balancer
 /// notices it.
@@ -126,14 +127,14 @@ pub async fn open_store(config: &Config) -> anyhow::Result<Store> {
             missing.context("run `sekali serve` or `sekali migrate` to create the database")
         );
     }
-    open(settings).await
+    Ok(Store::open(settings).await?)
 }
 
 /// Opens the store without requiring or changing its schema, to check a configuration.
 pub async fn open_store_unmigrated(config: &Config) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::beside)?;
     settings.schema = Schema::Any;
-    open(settings).await
+    Ok(Store::open(settings).await?)
 }
 
 /// Opens the store, creates or migrates its schema, and runs the setup statements.
@@ -152,7 +153,8 @@ pub async fn migrate_store_with(
     if let Some(within) = config.store.connect_within {
         settings.connect_within = within.into();
     }
-    let store = open(settings).await?;
+    let store = Store::open(settings).await?;
+    let upgrade = upgrade::Upgrade::prepare(config, &store).await?;
     if let Some(sql) = config.setup()? {
         let ran = if exclusive {
             setup::run_before_serving(&store, config, sql).await
@@ -161,27 +163,8 @@ pub async fn migrate_store_with(
         };
         ran.map_err(|error| config.setup_failed(error))?;
     }
-    Ok(store)
-}
-
-/// Opens the store, and reports it if that has migrated the schema.
-///
-/// Otherwise, an operator who has rolled back to an earlier release would not notice that the
-/// rollback was undone.
-async fn open(settings: StoreSettings) -> anyhow::Result<Store> {
-    let is_serving = settings.exclusive;
-    let store = Store::open(settings).await?;
-    if let Some(Migration { from, to }) = store.migration() {
-        let note = format!(
-            "migrated {} from schema {from} to {to}, so the version of Sekali that wrote it can no \
-             longer open it; to roll back, you need a backup from before the migration",
-            store.database()
-        );
-        if is_serving {
-            tracing::info!(target: "sekali::run", event = "store.migrated", from, to, "{note}");
-        } else {
-            output::note(&format!("note: {note}"));
-        }
+    if let Some(upgrade) = upgrade {
+        upgrade.run(config, &store, exclusive).await?;
     }
     Ok(store)
 }

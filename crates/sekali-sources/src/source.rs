@@ -12,6 +12,7 @@ use std::time::Duration;
 use http::Method;
 use sekali_db::error::{DbError, Error, Result};
 use sekali_db::{Cell, Check, Conn, ConvertedRow, TableWriter};
+use sekali_model::edition::Edition;
 use sekali_model::event::{ClaimedEvent, Sender};
 use sekali_model::facts::IdempotencyKeyForm;
 use sekali_model::headers::KeptHeaders;
@@ -138,6 +139,8 @@ pub struct Source {
     pub private: Vec<Pointer>,
     /// The names of the body fields in which the sender puts the secret.
     pub body_secrets: Vec<String>,
+    /// Whether its settings say `edition = 2`.
+    pub edition: Option<Edition>,
     /// The preset that the source was created from.
     pub preset: Option<&'static Preset>,
     /// How objects are read from the provider's API.
@@ -256,6 +259,7 @@ impl Source {
                 &objects,
             ),
             sender,
+            edition: config.edition,
             imports_to_handlers: config.imports_to_handlers(&objects),
             objects,
             fetches: config.fetches(),

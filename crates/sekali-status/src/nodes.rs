@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_model::tenants::TenantReport;
 use sekali_model::timings;
@@ -22,12 +22,6 @@ use crate::outages::{Outage, OutageKind, REPORT_TIMEOUT};
 
 /// How long a node that is gone stays in the list.
 const LISTED_MS: i64 = 3_600_000;
-/// The id of a placeholder row that a migration writes.
-/// It stands for older nodes that may still run without reporting.
-const OLDER_NODES: &str = "older";
-/// The name of a cursor that a migration writes.
-/// It stands for older nodes that do not understand notices or imported objects.
-const NODES_WITHOUT_IMPORTS: &str = "older nodes";
 const DELETE: &str = "delete from webhook_nodes where id = ?";
 /// The size of the write that shows whether a disk has room.
 /// It is larger than nearly all deliveries.
@@ -248,9 +242,6 @@ pub struct Node {
 pub struct Nodes {
     /// The nodes, sorted by name. It includes those that ended recently.
     pub all: Vec<Node>,
-    /// Whether the database was migrated from a release whose nodes do not report, and the upgrade
-    /// is not finished.
-    may_have_older: bool,
     /// When the newest delivery arrived.
     last_delivery_at: Option<i64>,
 }
@@ -277,7 +268,7 @@ impl Nodes {
     /// stored after the last node ended.
     pub fn may_have_unreported(&self) -> bool {
         let Some(last) = self.last_receiver() else {
-            return self.may_have_older || self.last_delivery_at.is_some();
+            return self.last_delivery_at.is_some();
         };
         let ended_by = last.seen_at
             + if last.state == NodeState::Stopped {
@@ -340,14 +331,9 @@ impl Transaction for ReadNodes {
             },
         );
 
-        let (older, all): (Vec<_>, _) = all
-            .await
-            .step(Self::STEP)?
-            .into_iter()
-            .partition(|node| node.report.id == OLDER_NODES);
+        let all = all.await.step(Self::STEP)?;
         let mut nodes = Nodes {
             all,
-            may_have_older: !older.is_empty(),
             last_delivery_at: last_delivery_at(conn).await?,
         };
         nodes.sort();
@@ -476,64 +462,6 @@ async fn replace_predecessors(conn: &mut Conn<'_>, report: &NodeReport, now: i64
         deleted.step(JoinNodes::STEP)?;
     }
     Ok(())
-}
-
-/// Records the operator's confirmation that no node of an earlier version runs any more.
-#[derive(Clone, Copy, Debug)]
-pub struct FinishUpgrade;
-
-impl Transaction for FinishUpgrade {
-    type Output = u64;
-    const STEP: &'static str = "finish the upgrade";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        let deleted = conn
-            .execute(DELETE, &[OLDER_NODES.into()])
-            .await
-            .step(Self::STEP)?;
-        let note = conn
-            .execute(
-                "delete from webhook_cursors where name = ?",
-                &[NODES_WITHOUT_IMPORTS.into()],
-            )
-            .await;
-        Ok(deleted + note.step(Self::STEP)?)
-    }
-}
-
-/// Fails while a node of 0.1.2 or earlier may be running.
-/// The field names the feature that such a node would get wrong.
-#[derive(Clone, Copy, Debug)]
-pub struct RequireNewNodes(pub &'static str);
-
-impl Transaction for RequireNewNodes {
-    type Output = ();
-    const STEP: &'static str = "look for nodes of an earlier version";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const NOTE: &str = "select last_id from webhook_cursors where name = ?";
-        let note = conn
-            .query_value::<i64>(NOTE, &[NODES_WITHOUT_IMPORTS.into()])
-            .await
-            .step(Self::STEP)?;
-        if note.is_none()
-            && ReadNodes
-                .run(conn)
-                .await?
-                .running()
-                .all(|node| node.version != "0.1.2")
-        {
-            return Ok(());
-        }
-        let cause = "a node from before the upgrade would run every effect for what is read from the provider";
-        Err(Error::Conflict {
-            problem: format!(
-                "{} cannot be used yet, because {cause}; once every node is upgraded, run \
-                 `sekali migrate --finish`",
-                self.0
-            ),
-        })
-    }
 }
 
 /// Marks a node as stopped.

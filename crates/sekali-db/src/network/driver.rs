@@ -121,11 +121,11 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         namespace: Option<&str>,
     ) -> impl Future<Output = Result<Option<i64>, DbError>> + Send;
 
-    /// Returns whether a query returns a row. Leaves nothing in the session.
-    fn finds(
+    /// Runs a statement whose result does not matter. Leaves nothing in the session.
+    fn run_plain(
         db: &mut Self::Connection,
         sql: String,
-    ) -> impl Future<Output = sqlx::Result<bool>> + Send;
+    ) -> impl Future<Output = sqlx::Result<()>> + Send;
 
     /// Returns the namespace of a configuration that names none, unless the session's own leads to
     /// Sekali's tables. Leaves nothing in the session.
@@ -141,15 +141,6 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         db: &mut Self::Connection,
         settings: &StoreSettings,
     ) -> impl Future<Output = Result<()>> + Send;
-
-    /// Raises the `fillfactor` of the tables that grow with each event, if the database has one.
-    /// Leaves nothing in the session.
-    fn raise_fillfactor(
-        _db: &mut Self::Connection,
-        _namespace: Option<&str>,
-    ) -> impl Future<Output = Result<(), DbError>> + Send {
-        std::future::ready(Ok(()))
-    }
 
     /// Returns whether a connection error with this SQLSTATE or MySQL error number may be
     /// temporary.

@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _
 
 use super::driver::Driver;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION};
+use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION, should_run};
 use crate::namespace::private::revoke_public;
 use crate::namespace::{self, qualified};
 use crate::settings::{Schema, StoreSettings};
@@ -27,13 +27,27 @@ const TABLE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The key of the advisory lock that a node holds while it migrates.
 const LOCK: i64 = 0x5e6a_11b0;
 
-/// Returns whether the schema has to be migrated, or fails if it cannot be used as it is.
+/// Reads the version of the schema, which is 0 if there are no tables.
+pub(crate) async fn version<DB: Driver>(
+    db: &mut DB::Connection,
+    namespace: Option<&str>,
+) -> Result<usize> {
+    Ok(as_number(
+        DB::schema_version(db, namespace).await.step(STEP)?,
+    ))
+}
+
+fn as_number(version: Option<i64>) -> usize {
+    usize::try_from(version.unwrap_or(0)).unwrap_or(0)
+}
+
+/// Returns whether migrations have to run, or fails if the schema cannot be used as it is.
 pub(crate) async fn is_needed<DB: Driver>(
     db: &mut DB::Connection,
     namespace: Option<&str>,
     schema: Schema,
 ) -> Result<bool> {
-    needs_migration(schema, DB::schema_version(db, namespace).await.step(STEP)?)
+    should_run(schema, version::<DB>(db, namespace).await?)
 }
 
 /// Brings the schema up to date.
@@ -51,50 +65,6 @@ pub(super) async fn run<DB: Driver>(
         })
 }
 
-/// The schema versions whose nodes do not report in `webhook_nodes`.
-/// Such nodes keep running after a migration.
-const RELEASED_WITHOUT_REPORTS: std::ops::Range<i64> = 1..16;
-
-/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. While
-/// the row exists, the health verdict does not mistake their silence for an outage, and no body is
-/// stored in a form that they cannot read.
-const NOTE_OLDER_NODES: &str =
-    "insert into webhook_nodes (id, seen_at, report) values ('older', 0, '')";
-
-/// Returns the query that finds the row of [`NOTE_OLDER_NODES`].
-pub(super) fn find_older_nodes(namespace: Option<&str>) -> String {
-    let nodes = qualified(namespace, "webhook_nodes");
-    format!("select 1 from {nodes} where id = 'older'")
-}
-
-/// The schema versions whose nodes would run every effect for a notice or an imported object.
-const RELEASED_WITHOUT_IMPORTS: std::ops::Range<i64> = 1..20;
-
-/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. The row
-/// is in `webhook_cursors`, because those nodes would show another row of `webhook_nodes` as a
-/// node.
-const NOTE_NODES_WITHOUT_IMPORTS: &str = "insert into webhook_cursors (name, last_id) select 'older nodes', 0 \
-    from (select count(*) as notes from webhook_cursors where name = 'older nodes') c where notes = 0";
-
-/// Returns the statement that records older nodes, if one must run before the migration to
-/// `version`.
-///
-/// The row is written as early as possible.
-/// A later migration may be interrupted, and the next run would start from another version.
-fn note_before(version: i64, start_version: i64) -> Option<&'static str> {
-    if RELEASED_WITHOUT_REPORTS.contains(&start_version)
-        && version == RELEASED_WITHOUT_REPORTS.end + 1
-    {
-        Some(NOTE_OLDER_NODES)
-    } else if RELEASED_WITHOUT_IMPORTS.contains(&start_version)
-        && version == RELEASED_WITHOUT_IMPORTS.end
-    {
-        Some(NOTE_NODES_WITHOUT_IMPORTS)
-    } else {
-        None
-    }
-}
-
 /// Runs statements on PostgreSQL. They commit together.
 pub(crate) async fn script(db: &mut PgConnection, sql: String) -> Result<(), DbError> {
     db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
@@ -105,11 +75,11 @@ pub(crate) async fn script(db: &mut PgConnection, sql: String) -> Result<(), DbE
 /// ends.
 pub(crate) async fn postgres_in_transaction(db: &mut PgConnection) -> Result<()> {
     let current = postgres_schema_version(db, None).await.step(STEP)?;
-    if !needs_migration(Schema::Make, current)? {
+    if !should_run(Schema::Migrate, as_number(current))? {
         return Ok(());
     }
 
-    let missing = &POSTGRES[usize::try_from(current.unwrap_or(0)).unwrap_or(0)..];
+    let missing = &POSTGRES[as_number(current)..];
     let sql = missing.join(";\n").replace("index concurrently", "index");
     script(db, sql)
         .await
@@ -148,10 +118,6 @@ pub(super) async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbErro
         .skip(usize::try_from(current).unwrap_or(0))
     {
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
-        if let Some(note) = note_before(version, current) {
-            db.execute(note).await?;
-        }
-
         let record_version =
             sqlx::query("insert into webhook_schema (version) values ($1)").bind(version);
         if sql.starts_with(CONCURRENTLY) {
@@ -305,10 +271,6 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         .skip(usize::try_from(current).unwrap_or(0))
     {
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
-        if let Some(note) = note_before(version, current) {
-            db.execute(note).await?;
-        }
-
         if sql.starts_with(CONCURRENTLY) {
             for statement in statements(sql) {
                 if statement.contains("add column") {
@@ -367,28 +329,6 @@ async fn run_idempotently(
         }
         done => Ok(done.map(drop)?),
     }
-}
-
-/// Returns whether to migrate. Fails if the schema is newer than this program, or older than
-/// `schema` allows.
-fn needs_migration(schema: Schema, current: Option<i64>) -> Result<bool> {
-    let current = usize::try_from(current.unwrap_or(0)).unwrap_or(0);
-    let problem = match schema {
-        _ if current > SCHEMA_VERSION => {
-            format!(
-                "the schema has version {current}, but this program only supports up to {SCHEMA_VERSION}; upgrade Sekali"
-            )
-        }
-        Schema::Expect if current == 0 => {
-            "there are no tables yet; run `sekali serve` or `sekali migrate` to create them"
-                .to_owned()
-        }
-        Schema::Expect if current < SCHEMA_VERSION => format!(
-            "the schema has version {current}, this program needs {SCHEMA_VERSION}; run `sekali migrate`"
-        ),
-        _ => return Ok(schema == Schema::Make && current < SCHEMA_VERSION),
-    };
-    Err(Error::Conflict { problem })
 }
 
 /// Explains a failed migration. The role that runs the server may lack DDL privileges.

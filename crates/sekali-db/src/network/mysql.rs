@@ -132,9 +132,10 @@ impl Driver for MySql {
         migrate::mysql_schema_version(db).await
     }
 
-    async fn finds(db: &mut MySqlConnection, sql: String) -> sqlx::Result<bool> {
-        let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-        Ok(!rows.is_empty())
+    async fn run_plain(db: &mut MySqlConnection, sql: String) -> sqlx::Result<()> {
+        db.execute(sqlx::raw_sql(AssertSqlSafe(sql)))
+            .await
+            .map(drop)
     }
 
     async fn migrate(db: &mut MySqlConnection, _: &StoreSettings) -> Result<()> {

@@ -18,11 +18,11 @@ use super::reach::{CheckedConnection, reach};
 use super::{NetworkStore, migrate, pooler};
 use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::migrations::Migration;
+use crate::migrations::{Migration, should_run};
 use crate::session::SessionSettings;
 use crate::session::durability::Durability;
 use crate::session::server_traits::ServerTraits;
-use crate::settings::{Compression, OtherTables, Pooler, Schema, StoreSettings};
+use crate::settings::{OtherTables, Pooler, StoreSettings};
 
 /// The size of admission's pool. More connections would make batches smaller without making them
 /// cheaper.
@@ -105,23 +105,11 @@ impl<DB: Driver> NetworkStore<DB> {
         let mut location = DB::locate_tables(&mut db, &normal, settings).await?;
         let namespace = settings.postgres_schema.as_deref();
         let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));
-        let mut migration = None;
-        if migrate::is_needed::<DB>(&mut db, namespace, settings.schema).await? || is_move {
-            let version = DB::schema_version(&mut db, namespace).await.step(STEP)?;
-            migration =
-                version.and_then(|version| Migration::from_version(version.try_into().ok()?));
+        let mut version = migrate::version::<DB>(&mut db, namespace).await?;
+        if should_run(settings.schema, version)? || is_move {
             warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
             location = DB::locate_tables(&mut db, &normal, settings).await?;
-        }
-
-        if settings.schema == Schema::Make
-            && let Err(error) = DB::raise_fillfactor(&mut db, namespace).await
-        {
-            let message = format!(
-                "could not raise the fillfactor of Sekali's tables ({error}), so events take more disk than they need; \
-                 the next start or `sekali migrate` tries again"
-            );
-            warnings.push(Warning::new(WarningCode::UnfinishedUpgrade, message));
+            version = migrate::version::<DB>(&mut db, namespace).await?;
         }
 
         warnings.extend(location.warning);
@@ -130,7 +118,6 @@ impl<DB: Driver> NetworkStore<DB> {
             normal.search_path = Some(path);
         }
 
-        let compression = Self::compression(&mut db, settings, &mut warnings).await;
         // An error while closing does not matter.
         let _ = db.close().await;
 
@@ -150,39 +137,10 @@ impl<DB: Driver> NetworkStore<DB> {
             clock: settings.clock.clone(),
             comments_steps: listener.is_some_and(|listener| listener.wants_comments()),
             warnings,
-            migration,
-            compression,
+            due_migration: Migration::from_version(version),
             is_cluster: !server.traits().is_alone,
             max_packet: server.get("max_allowed_packet").parse().ok(),
         })
-    }
-
-    /// Returns the configured compression, or none if a node of 0.1.1 may still be running.
-    /// Such a node would send the compressed bytes as if they were the body.
-    async fn compression(
-        db: &mut DB::Connection,
-        settings: &StoreSettings,
-        warnings: &mut Vec<Warning>,
-    ) -> Compression {
-        let wanted = settings.compression;
-        if wanted == Compression::None {
-            return wanted;
-        }
-
-        let older_nodes = migrate::find_older_nodes(settings.postgres_schema.as_deref());
-        match DB::finds(db, older_nodes).await {
-            Ok(false) => return wanted,
-            Ok(true) => warnings.push(Warning::new(
-                WarningCode::UnfinishedUpgrade,
-                "store.compression has no effect yet, because nodes from before the upgrade \
-                 cannot read compressed bodies; \
-                 once none of them runs, run `sekali migrate --finish` and restart",
-            )),
-            // The role may not read `webhook_nodes`. Either it still has the grants of 0.1.1, which
-            // causes a separate warning, or it stores no events.
-            Err(_) => {}
-        }
-        Compression::None
     }
 
     /// Migrates the schema, over `store.direct_url` if that is set.
@@ -243,7 +201,9 @@ impl<DB: Driver> NetworkStore<DB> {
         migrate::run::<DB>(&mut direct.db, settings).await?;
         let _ = direct.db.close().await;
 
-        if migrate::is_needed::<DB>(db, settings.postgres_schema.as_deref(), Schema::Make).await? {
+        if migrate::is_needed::<DB>(db, settings.postgres_schema.as_deref(), settings.schema)
+            .await?
+        {
             return refuse(
                 "the tables that were migrated there are not visible at store.url; both must name one database",
             );

@@ -171,7 +171,14 @@ pub(super) async fn prepare_and_migrate(
     settings: &StoreSettings,
 ) -> Result<()> {
     lock_postgres(db).await.step(STEP)?;
-    let Some(path) = prepare(db, settings).await? else {
+    let path = prepare(db, settings).await?;
+    // Tables that were only moved may have to wait for their migration.
+    let namespace = settings.postgres_schema.as_deref();
+    if !migrate::is_needed::<sqlx::Postgres>(db, namespace, settings.schema).await? {
+        return Ok(());
+    }
+
+    let Some(path) = path else {
         return migrate_postgres(db).await.step(STEP);
     };
     migrate::script(db, path.own_only()).await.step(STEP)?;

@@ -7,7 +7,7 @@ use sqlx::postgres::{PgConnectOptions, PgRow, PgSslMode};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres, Row as _};
 
 use super::driver::{BeginReply, Driver};
-use super::{fillfactor, migrate, placement, pooler, tls};
+use super::{migrate, placement, pooler, tls};
 use crate::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::error::{DbError, Result};
 use crate::namespace::location::Location;
@@ -190,20 +190,14 @@ impl Driver for Postgres {
         migrate::postgres_schema_version(db, namespace).await
     }
 
-    async fn finds(db: &mut PgConnection, sql: String) -> sqlx::Result<bool> {
-        let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-        Ok(!rows.is_empty())
+    async fn run_plain(db: &mut PgConnection, sql: String) -> sqlx::Result<()> {
+        db.execute(sqlx::raw_sql(AssertSqlSafe(sql)))
+            .await
+            .map(drop)
     }
 
     async fn migrate(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
         placement::prepare_and_migrate(db, settings).await
-    }
-
-    async fn raise_fillfactor(
-        db: &mut PgConnection,
-        namespace: Option<&str>,
-    ) -> Result<(), DbError> {
-        fillfactor::raise(db, namespace).await
     }
 
     fn may_be_starting(code: &str, _number: Option<u16>) -> bool {

@@ -122,7 +122,7 @@ pub(super) fn lock(path: &Path) -> Result<File> {
 }
 
 /// Returns whether a process serves the file, or `None` if its lock cannot be read.
-pub(super) fn is_served(path: &Path) -> Option<bool> {
+pub(crate) fn is_served(path: &Path) -> Option<bool> {
     match File::open(beside(path, SERVE_LOCK)).map(|file| file.try_lock_shared()) {
         Ok(Ok(())) => Some(false),
         Ok(Err(TryLockError::WouldBlock)) => Some(true),

@@ -353,17 +353,6 @@ warnings! {
             hide ids, so the value is visible in the console, the API and the logs.",
         remedy: "Use another field for the id, or accept the warning.",
     }
-    /// A setting waits until no node of an earlier version runs, or a change of the tables was
-    /// postponed.
-    UnfinishedUpgrade {
-        strict: Always, found_by: Connection, shown_by: [Check, Doctor, Serve],
-        meaning: "A step of an [upgrade](../run/upgrade.md) is still open. Either \
-            `store.compression` has no effect yet, because nodes of an older version may still be \
-            running. Or a long PostgreSQL vacuum prevented Sekali from raising the `fillfactor` of \
-            its tables, which saves disk space.",
-        remedy: "For compression: once no older node is running, run `sekali migrate --finish` and \
-            restart. For the `fillfactor`: run `sekali migrate` after the vacuum has finished.",
-    }
     /// A table on the search path has the name of one of Sekali's tables in `store.schema`.
     HiddenTable {
         strict: OnlyAll, found_by: Connection, shown_by: [Check, Doctor, Serve],

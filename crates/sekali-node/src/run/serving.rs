@@ -22,7 +22,6 @@ use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretsQuery, Sources};
 use sekali_status::health::{ALERTS, HealthSettings};
-use sekali_status::nodes::RequireNewNodes;
 use sekali_status::watch::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
@@ -397,9 +396,6 @@ async fn start_engine(
         None => always,
     };
 
-    if sources.iter().any(|source| source.fetch().is_some()) {
-        store.read(RequireNewNodes("fetch = true")).await?;
-    }
     // A node that only receives needs no API key.
     let fetchers = if process.workers(config) > 0 {
         config.fetchers(&sources)?

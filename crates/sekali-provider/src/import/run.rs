@@ -13,7 +13,6 @@ use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
 use sekali_sources::Source;
 use sekali_status::findings::rows::DifferingRows;
-use sekali_status::nodes::RequireNewNodes;
 
 use tokio::time::Instant;
 
@@ -118,9 +117,6 @@ pub(super) async fn run(
 ) -> Result<Report> {
     let source = &importer.source;
     narrow::check_columns(source.importing_effects(), &options.scope.columns).map_err(refusal)?;
-    if options.write {
-        store.read(RequireNewNodes("import --yes")).await?;
-    }
     let received = store.read(ReadReceived(source.clone())).await?;
     let planner = Planner {
         sources: importer.engine.sources.clone(),

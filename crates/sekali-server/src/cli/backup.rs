@@ -62,9 +62,8 @@ impl RestoreArgs {
 
         if let Some(Migration { from, to }) = backup.migration {
             output::note(&format!(
-                "warning: the backup has schema {from}, and the next command of this version will \
-                 migrate it to {to}, even `sekali status`. If you are rolling back an upgrade, use \
-                 only the earlier version of Sekali from now on"
+                "warning: the backup has schema {from}, and `sekali serve` of this version will \
+                 migrate it to {to}. If you are rolling back an upgrade, start the earlier version"
             ));
         }
 

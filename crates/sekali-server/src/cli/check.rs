@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use sekali_db::Migration;
 use sekali_db::error::Error;
 use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
 use sekali_engine::apply::find_table_lock;
@@ -78,12 +79,12 @@ impl CheckArgs {
 async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<u8> {
     let mut config = args.config.load()?;
     report.check.clone_from(&config.check);
-    let sources = config.sources()?;
-    let destinations = destinations(&config, &sources)?;
-    config
-        .providers(&sources)
-        .try_for_each(|provider| provider.check())?;
-    check_server(&config, report).await?;
+    let (sources, destinations) = run::validate(&config)?;
+    for address in run::Listeners::in_use(&config).await? {
+        report.line(&format!(
+            "{address} is in use; unless this receiver is already running there, `serve` will not start"
+        ));
+    }
 
     // `check` must change nothing, so a temporary database takes the place of a SQLite file that
     // does not exist yet.
@@ -102,7 +103,17 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     };
     report.warn(store.warnings().to_vec());
 
-    let granted = check_grants(&store, &sources, &destinations).await;
+    store.check_edition(config.edition).await?;
+    let granted = match store.due_migration() {
+        Some(Migration { from, to }) => {
+            report.line(&format!(
+                "`sekali serve` or `sekali migrate` will migrate the schema from version {from} to \
+                 {to}, once every node of the earlier version has stopped"
+            ));
+            Ok(())
+        }
+        None => check_grants(&store, &sources, &destinations).await,
+    };
     let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
     // Ignore other errors: a database that still needs migrating cannot run these queries.
     for result in [granted, retired] {
@@ -278,34 +289,6 @@ impl CheckReport {
     }
 }
 
-/// Checks the remaining settings that would keep `serve` from starting, and notes addresses that
-/// are in use.
-async fn check_server(config: &Config, report: &mut CheckReport) -> anyhow::Result<()> {
-    telemetry::log_filter(&config.log)?;
-    // Validates only the settings. An unreachable Redis is not an error.
-    config
-        .lock
-        .as_ref()
-        .map(|lock| lock.start(config))
-        .transpose()?;
-    config
-        .trace
-        .as_ref()
-        .map(|trace| trace.headers(config))
-        .transpose()?;
-
-    config.receiver(None)?;
-    config.pull_tokens()?;
-    config.tls()?;
-
-    for address in run::Listeners::in_use(config).await? {
-        report.line(&format!(
-            "{address} is in use; unless this receiver is already running there, `serve` will not start"
-        ));
-    }
-    Ok(())
-}
-
 /// Checks all effects against the tables as they would be after the setup SQL has run.
 async fn check_effects(
     config: &Config,
@@ -370,16 +353,6 @@ async fn check_effects(
                 .map(move |warning| warning.about(effect.name()).of_source(id))
         });
     Ok(named.collect())
-}
-
-/// Builds the destinations and checks the sources' references to them.
-fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destination>> {
-    let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
-    let destinations = config.destinations(&forwarder)?;
-    sources
-        .check_destinations(&destinations)
-        .map_err(|error| config.placed(error))?;
-    Ok(destinations)
 }
 
 fn describe_source(source: &Source, report: &mut CheckReport) {

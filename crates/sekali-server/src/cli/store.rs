@@ -5,7 +5,6 @@ use sekali_db::{Compression, OtherTables, StoreSettings};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::prune::Cursor;
-use sekali_status::nodes::FinishUpgrade;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
@@ -16,10 +15,6 @@ use super::audit;
 pub(crate) struct MigrateArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Confirm that no node of an earlier version is still running. After an upgrade,
-    /// store.compression, fetch and `import --yes` wait for this
-    #[arg(long)]
-    finish: bool,
     /// Move Sekali's tables from this PostgreSQL schema to store.schema, or without that key to the
     /// default schema. Stop the nodes first
     #[arg(long, value_name = "SCHEMA")]
@@ -40,11 +35,6 @@ impl MigrateArgs {
             None if self.second_set => OtherTables::Ignore,
             None => OtherTables::Refuse,
         };
-        if self.finish {
-            // No body is stored here, and opening would warn that compression waits for this very
-            // command.
-            settings.compression = Compression::None;
-        }
 
         let store = run::migrate_store_with(&config, settings).await?;
         for warning in store.warnings() {
@@ -61,11 +51,6 @@ impl MigrateArgs {
                     .as_deref()
                     .unwrap_or("the default schema")
             ));
-        }
-        if self.finish && store.write(FinishUpgrade).await? > 0 {
-            output::line(
-                "upgrade finished; nodes with store.compression compress from their next start",
-            );
         }
         Ok(DONE)
     }

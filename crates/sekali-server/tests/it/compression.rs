@@ -15,7 +15,6 @@ on_each_store! {
     every_reader_gets_the_exact_bytes;
     a_node_without_the_setting_reads_what_another_compressed;
     a_damaged_body_is_neither_applied_nor_sent;
-    it_waits_until_an_upgrade_is_finished;
 }
 
 const TABLES: &str = "create table if not exists orders (entity_id varchar(99) primary key, status text, version bigint, last_event_id text)";
@@ -164,34 +163,6 @@ fn a_node_without_the_setting_reads_what_another_compressed(store: &TestStore) {
         "paid\nshort\nplain"
     );
     assert_eq!(forms(store), "zstd\nraw\nraw");
-}
-
-fn it_waits_until_an_upgrade_is_finished(store: &TestStore) {
-    load("0.1.0", store);
-    let application = Application::answering(0, |_| 204);
-    let start = || receiver(store, &application, ZSTD, "");
-    let form_on_a_new_node = |id: &str| {
-        let server = start().serve();
-        accept(&server, id, &large(id, 1, "paid"));
-        let is_warned = server.log().contains("sekali migrate --finish");
-        (forms(store).lines().last().unwrap().to_owned(), is_warned)
-    };
-    // No old node can serve a SQLite file beside a new one.
-    if store.kind.is_some() {
-        for id in ["on-the-first-node", "on-the-second-node"] {
-            assert_eq!(form_on_a_new_node(id), ("raw".to_owned(), true));
-        }
-        assert_has(&start().succeeds(&["check"]), "[unfinished_upgrade]");
-        let said = start().succeeds(&["migrate", "--finish"]);
-        assert_has(&said, "upgrade finished");
-        assert!(!said.contains("warning"), "{said}");
-    }
-    assert_eq!(form_on_a_new_node("later"), ("zstd".to_owned(), false));
-    assert!(
-        !start()
-            .succeeds(&["migrate", "--finish"])
-            .contains("finished")
-    );
 }
 
 fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {

@@ -2,7 +2,6 @@
 //! cloud provider.
 
 mod costs;
-mod fillfactor;
 mod logins;
 mod open_transactions;
 mod poolers;

@@ -11,7 +11,6 @@ use crate::released::released;
 use crate::support::{Application, CA, Start, TestStore, eventually, hook, on_each_store};
 
 mod details;
-mod migration;
 pub(crate) mod overtaken;
 
 on_each_store! {

@@ -16,6 +16,7 @@ pub(crate) mod databases;
 mod files;
 mod rows;
 mod soak;
+pub(crate) mod upgrade;
 
 /// The folders of `fixtures/released`.
 const RELEASES: [&str; 6] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];

@@ -10,6 +10,7 @@ use super::boundaries::BoundaryStatements;
 use crate::direct::{DirectConnection, DriverConnection, open_file};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::guard::StatementGuard;
+use crate::settings::Schema;
 use crate::sqlite;
 use crate::tables::setup::Setup;
 use crate::transaction::Transaction as _;
@@ -51,7 +52,7 @@ impl DatabaseCopies {
             Some(migrated) => migrated,
             none => {
                 let mut copy = in_memory(&original(&self.path)?).step(STEP)?;
-                sqlite::migrate(&mut copy)?;
+                sqlite::migrate(&mut copy, Schema::Migrate)?;
                 none.insert(copy)
             }
         };

@@ -12,7 +12,6 @@ use sekali_node::config::{ProviderSchedule, ProviderSource};
 use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_status::findings::ProviderJob;
 use sekali_status::handlers::registrations;
-use sekali_status::nodes::RequireNewNodes;
 
 use super::CheckReport;
 
@@ -31,11 +30,6 @@ pub(super) async fn check(
         source, settings, ..
     } = provider;
     if settings.fetches() {
-        if let Err(error @ sekali_db::error::Error::Conflict { .. }) =
-            store.read(RequireNewNodes("fetch = true")).await
-        {
-            return Err(error.into());
-        }
         check_handlers(provider, store, report).await?;
     }
 

@@ -115,14 +115,3 @@ fn an_erased_customer_does_not_return() {
     );
     assert_eq!(shop.count("webhook_inbox"), 3);
 }
-
-#[test]
-fn nothing_is_written_while_an_older_node_may_run() {
-    let store = TestStore::sqlite();
-    let shop = StripeShop::start(&store, 1, &[CUSTOMERS]);
-    store.run("insert into webhook_cursors (name, last_id) values ('older nodes', 0)");
-    shop.import("", &["1 difference"]);
-    assert_has(&shop.refusal("--yes"), "sekali migrate --finish");
-    shop.succeeds("migrate --finish");
-    shop.import("--yes", &["1 written"]);
-}

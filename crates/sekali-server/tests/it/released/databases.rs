@@ -7,6 +7,7 @@ use sekali_testkit::mysql::Flavor;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use super::upgrade::orders_with_edition;
 use super::{released, rows};
 use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
@@ -22,7 +23,6 @@ on_each_store! {
     a_database_of_0_1_2_keeps_working;
     a_database_of_0_1_3_keeps_working;
     a_database_of_0_1_4_keeps_working;
-    a_command_that_migrates_says_so_once;
 }
 
 fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
@@ -31,7 +31,7 @@ fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
     if is_postgres {
         store.run("grant update (last_event_id) on webhook_entities to pg_monitor");
     }
-    let server = store.receiver(ORDERS, "").serve();
+    let server = store.receiver(&orders_with_edition(), "").serve();
     if is_postgres {
         let may_write =
             "select has_column_privilege('pg_monitor', 'webhook_entities', 'origins', 'update')";
@@ -151,45 +151,18 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
     server
 }
 
-fn a_command_that_migrates_says_so_once(store: &TestStore) {
-    load("0.1.2", store);
-    let start = store.receiver("", "");
-    // On a server, only `migrate` and `serve` migrate.
-    let command: &[&str] = if store.kind.is_none() {
-        &["token", "list"]
-    } else {
-        &["migrate"]
-    };
-    let notes = || String::from_utf8(start.command(command).output().unwrap().stderr).unwrap();
-    assert_has(&notes(), "from schema 19 to ");
-    assert!(!notes().contains("migrated"));
-}
-
-#[test]
-fn a_restore_warns_of_the_next_migration_and_a_new_database_has_none() {
-    let old = TestStore::sqlite();
-    load("0.1.2", &old);
-    let start = Start::new("");
-    assert!(!start.succeeds(&["migrate"]).contains("migrated"));
-
-    let restored = start.succeeds(&["restore", old.url.trim_start_matches("sqlite:")]);
-    assert_has(
-        &restored,
-        "the next command of this version will migrate it",
-    );
-    // It refuses to serve without the backup's sources, but only after it has migrated.
-    assert_has(&start.refusal(), "from schema 19 to ");
-}
-
 /// Returns the file with which a release wrote its databases, after the upgrade step.
 pub(crate) fn upgraded_config(release: &str) -> String {
     let config = released(release, "databases/sekali.toml");
     if config.contains("edition = 2") {
         return config;
     }
-    let kept = config
-        .replace("preset = ", "revision = 1\npreset = ")
-        .replace("kind = \"sql\"\n", "kind = \"sql\"\norder = \"none\"\n");
+    let kept = config.replace("kind = \"sql\"\n", "kind = \"sql\"\norder = \"none\"\n");
+    let kept = if kept.contains("revision") {
+        kept
+    } else {
+        kept.replace("preset = ", "revision = 1\npreset = ")
+    };
     format!("edition = 2\n{kept}")
 }
 

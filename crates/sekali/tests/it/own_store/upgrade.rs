@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sekali_db::error::Result;
 use sekali_db::{Database, Store, StoreSettings};
 use sekali_engine::engine::{Engine, EngineOptions};
 use sekali_model::clock::Clock;
@@ -150,9 +151,9 @@ impl OldDatabase {
     }
 }
 
-async fn start(url: &str) -> Engine {
+async fn start(url: &str, edition: Option<i64>) -> Result<Engine> {
     let config = serde_json::json!({
-        "id": "old", "unsigned": true, "map": { "event_id": "/id" },
+        "id": "old", "edition": edition, "unsigned": true, "map": { "event_id": "/id" },
         "effect": [{
             "kind": "sql",
             "statements": ["insert into applied (id) values (:id)"],
@@ -174,7 +175,7 @@ async fn start(url: &str) -> Engine {
         workers: 2,
         ..EngineOptions::new(Sources::default())
     };
-    Engine::start(store.await.unwrap(), options).await.unwrap()
+    Engine::start(store.await.unwrap(), options).await
 }
 
 /// Waits until nothing is pending.
@@ -224,23 +225,14 @@ async fn events_of_the_first_schema_continue_on_mariadb() {
 
 async fn assert_events_continue(kind: &'static str, schema: &str) {
     let old = OldDatabase::new(kind, schema);
-    let mut per_state = per_state();
-    let mut events = per_state * OLD_STATES.len();
+    let per_state = per_state();
+    let events = per_state * OLD_STATES.len();
     old.write(0..events, 1);
-    let engine = start(&old.url).await;
+    let refusal = start(&old.url, None).await.err().unwrap();
+    assert!(refusal.to_string().contains("edition = 2"), "{refusal}");
+    let engine = start(&old.url, Some(2)).await.unwrap();
     let store = engine.store().clone();
     wait_until_done(&store, kind, events).await;
-
-    // A node of the first version may still be running, except on SQLite.
-    if kind != "sqlite" {
-        let more = OLD_STATES.len() * 10;
-        // A running node never schedules an event in the past.
-        old.write(events..events + more, Clock::System.now_ms() + 1000);
-        per_state += 10;
-        events += more;
-        engine.wake();
-        wait_until_done(&store, kind, more).await;
-    }
 
     let count_with_status = |status: &str| {
         old.count(&format!(

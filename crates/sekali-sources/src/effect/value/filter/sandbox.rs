@@ -68,7 +68,7 @@ impl FilterSandbox {
         if arguments.next().is_some_and(|first| first == HELPER_FLAG) {
             let mut number = || arguments.next()?.to_str()?.parse().ok();
             let (memory, server) = (number(), number());
-            serve(memory, server);
+            serve(memory, server.unwrap_or_default());
         }
         pool().limits = Some(self);
     }
@@ -246,7 +246,7 @@ impl Drop for HelperProcess {
 }
 
 /// The entry point of a helper process.
-fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
+fn serve(memory: Option<u64>, server: u64) -> ! {
     for (resource, current) in [(Resource::Core, Some(0)), (Resource::Data, memory)] {
         // This fails only if a lower limit is in force.
         let _ = setrlimit(
@@ -262,8 +262,6 @@ fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
     std::panic::set_hook(Box::new(|_| std::process::abort()));
 
     // The server passes its id, because it may have died before this line.
-    // A 0.1.1 server passes none.
-    let server = server.unwrap_or_else(|| parent_id().into());
     let started = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
         .spawn(|| {
