@@ -30,6 +30,8 @@ grant select, insert, update, delete on webhook_nodes to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_outages to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_fitted_effects to sekali_receiver@'%';
 grant select, insert, update on webhook_applications to sekali_receiver@'%';
+grant select, insert, update on webhook_first_imports to sekali_receiver@'%';
+grant select, insert, update on webhook_incidents to sekali_receiver@'%';
 -- Late events of erased entities keep no body.
 grant select on webhook_erasure_key to sekali_receiver@'%';
 grant select on webhook_erasures to sekali_receiver@'%';
@@ -39,7 +41,7 @@ grant select, insert, update, delete on webhook_outbox_parcels to sekali_receive
 -- Outgoing messages: their state can change, but not their content.
 grant select, insert,
       update (processing_status, status_reason, http_status, error_message, attempts, next_attempt_at, processed_at,
-              lease_until, lease_token, stale)
+              lease_until, lease_holder, stale, held_for)
     on webhook_outbox to sekali_receiver@'%';
 grant select, insert on webhook_outbox_attempts to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_destinations to sekali_receiver@'%';
@@ -90,7 +92,7 @@ grant select, delete,
 grant select, delete, update (message) on webhook_outbox_attempts to sekali_keeper@'%';
 grant select, delete, update (headers, body) on webhook_variants to sekali_keeper@'%';
 grant select, delete,
-      update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_token)
+      update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder)
     on webhook_inbox to sekali_keeper@'%';
 grant select, delete on webhook_row_keys to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';

@@ -44,7 +44,7 @@ grant select, insert, update, delete on webhook_parcels, webhook_outbox_parcels 
 -- Outgoing messages: their state can change, but not their content.
 grant select, insert on webhook_outbox, webhook_outbox_attempts to sekali_receiver;
 grant update (processing_status, status_reason, http_status, error_message, attempts, next_attempt_at, processed_at,
-              lease_until, lease_token, stale) on webhook_outbox to sekali_receiver;
+              lease_until, lease_holder, stale, held_for) on webhook_outbox to sekali_receiver;
 grant select, insert, update, delete on webhook_destinations to sekali_receiver;
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver;
@@ -62,7 +62,7 @@ grant select, insert on webhook_audit to sekali_receiver;
 grant select, insert, delete on webhook_handshakes, webhook_rejected_requests to sekali_receiver;
 -- Events: their state can change, but not their key, position or content.
 grant update (processing_status, status_reason, error_message, attempts, next_attempt_at, processed_at, lease_until,
-              lease_token, replay_key, bypass_equal, http_status, response, overtaken_at, status_detail, status_detail_at)
+              lease_holder, replay_key, bypass_equal, http_status, response, overtaken_at, status_detail, status_detail_at)
     on webhook_inbox to sekali_receiver;
 grant update (seen, last_at, decision) on webhook_variants to sekali_receiver;
 grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, shared_at, updated_at)
@@ -73,7 +73,7 @@ grant select, insert on webhook_row_owners to sekali_receiver;
 grant select, insert on webhook_row_keys to sekali_receiver;
 -- The evidence behind the verdict.
 grant select, insert, update, delete on webhook_nodes, webhook_outages, webhook_fitted_effects to sekali_receiver;
-grant select, insert, update on webhook_applications to sekali_receiver;
+grant select, insert, update on webhook_applications, webhook_first_imports, webhook_incidents to sekali_receiver;
 -- Late events of erased entities keep no body.
 grant select on webhook_erasure_key, webhook_erasures to sekali_receiver;
 grant update (count) on webhook_rejections to sekali_receiver;
@@ -94,7 +94,7 @@ grant select, insert, delete, update (message) on webhook_attempts to sekali_kee
 grant select, delete on webhook_outbox, webhook_outbox_attempts to sekali_keeper;
 grant update (message) on webhook_outbox_attempts to sekali_keeper;
 grant update (body, topic, error_message, processing_status, status_reason, next_attempt_at) on webhook_outbox to sekali_keeper;
-grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_token)
+grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder)
     on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
 grant select, delete on webhook_row_keys, webhook_missing, webhook_unhandled to sekali_keeper;

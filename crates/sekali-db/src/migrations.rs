@@ -34,6 +34,7 @@ use std::sync::LazyLock;
 use crate::error::{Error, Result};
 use crate::settings::Schema;
 
+pub(crate) mod facts;
 pub(crate) mod gate;
 
 include!(concat!(env!("OUT_DIR"), "/migrations.rs"));

@@ -31,7 +31,7 @@ use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
-use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE, should_run};
+use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE, facts, should_run};
 use crate::priority::Priority;
 use crate::settings::{Schema, StoreSettings};
 
@@ -433,34 +433,33 @@ fn open_reader(path: &Path) -> Result<Connection, DbError> {
 /// Creates or migrates the tables as far as `schema` allows, and returns their version afterwards.
 pub(crate) fn migrate(db: &mut Connection, schema: Schema) -> Result<usize> {
     const STEP: &str = "bring the schema up to date";
-    let transaction = db
-        .transaction_with_behavior(rusqlite::TransactionBehavior::Immediate)
+    db.execute_batch("begin immediate")
         .map_err(DbError::from)
         .step(STEP)?;
-    let version: i64 = transaction
+    let version: i64 = db
         .pragma_query_value(None, "user_version", |row| row.get(0))
         .map_err(DbError::from)
         .step(STEP)?;
-    let version = usize::try_from(version).unwrap_or(usize::MAX);
+    let mut version = usize::try_from(version).unwrap_or(usize::MAX);
 
-    if version > 0 && !should_run(schema, version)? {
-        return Ok(version);
+    // After an error, closing the connection rolls back.
+    if version == 0 || should_run(schema, version)? {
+        run_migrations(db, version).step(STEP)?;
+        version = SCHEMA_VERSION;
     }
+    db.execute_batch("commit")
+        .map_err(DbError::from)
+        .step(STEP)?;
+    Ok(version)
+}
 
-    for (index, sql) in SQLITE.iter().enumerate().skip(version) {
-        transaction
-            .execute_batch(sql)
-            .map_err(DbError::from)
-            .step(STEP)?;
-        transaction
-            .pragma_update(
-                None,
-                "user_version",
-                i64::try_from(index + 1).unwrap_or(i64::MAX),
-            )
-            .map_err(DbError::from)
-            .step(STEP)?;
+fn run_migrations(db: &mut Connection, from: usize) -> Result<(), DbError> {
+    for (index, sql) in SQLITE.iter().enumerate().skip(from) {
+        db.execute_batch(sql)?;
+        if index + 1 == facts::VERSION {
+            let (clock, guard) = (&Clock::System, &Arc::default());
+            ready(facts::convert(&mut Conn::Sqlite { db, clock, guard }))?;
+        }
     }
-    transaction.commit().map_err(DbError::from).step(STEP)?;
-    Ok(SCHEMA_VERSION)
+    Ok(db.execute_batch(&format!("pragma user_version = {SCHEMA_VERSION}"))?)
 }

@@ -27,7 +27,7 @@
 //! - Only [`payloads`] knows how a body is compressed, and every read of `webhook_payloads.body`
 //!   goes through it.
 //! - A new fact about an event gets a column or a detail code ([`details`]). It is never hidden in
-//!   a field with another purpose. Version 0.1.1 did that, and only [`markers`] knows where.
+//!   a field with another purpose.
 //! - Nothing here calls a higher layer, and the files have no import cycle. A file imports a name
 //!   from the file that defines it, not from the re-exports below.
 //! - No state in memory matters after a crash.
@@ -46,7 +46,6 @@ mod handshakes;
 mod held;
 mod inbox;
 mod leases;
-pub mod markers;
 mod next_due;
 pub mod origins;
 pub mod outbox;
@@ -84,10 +83,8 @@ pub(crate) use deliveries::WriteRejected;
 pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{decode_origins, lock_entities, read_entity, save_entities};
-pub use first_import::{
-    CompleteFirstImport, FirstImport, HELD_MESSAGE, ReadFirstImport, ScheduleFirstImport,
-};
-pub(crate) use first_import::{held_message, wake_held_messages};
+pub use first_import::{CompleteFirstImport, FirstImport, ReadFirstImport, ScheduleFirstImport};
+pub(crate) use first_import::{MarkHeld, wake_held_messages};
 pub use handshakes::{HandshakeOutcome, NoteHandshake};
 pub(crate) use held::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
 pub use inbox::{AdmissionResult, Admit, FastAdmit, WorkerLease};
@@ -111,8 +108,8 @@ pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptSta
 pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};
 pub use readiness::{PendingSources, Ping};
 pub use redrive::{
-    ChooseReplayed, FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt,
-    read_state,
+    ChooseReplayed, FindRedrivable, IS_OVERTAKEN, Redrive, StoredState, WithoutOvertaken,
+    operator_attempt, read_state,
 };
 pub use rejected::KeepRejected;
 pub use replays::{ChangeReplay, ListReplays, ReplayRow};
@@ -126,7 +123,7 @@ pub(crate) use share::{FairShare, QueueHead};
 pub use signatures::{
     ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
-pub(crate) use stalls::{ReadDue, RecordStall, StallMessage, is_idle};
+pub(crate) use stalls::{ReadDue, RecordStall, is_idle, stall_message};
 pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};

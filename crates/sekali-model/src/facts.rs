@@ -7,6 +7,13 @@
 /// Declares how a fact's unusual values are spelled in its column.
 macro_rules! column_codes {
     ($name:ident { $usual:ident, $($variant:ident = $code:literal),+ }) => {
+        /// The usual value, which a null stands for.
+        impl Default for $name {
+            fn default() -> Self {
+                Self::$usual
+            }
+        }
+
         impl $name {
             /// Returns the value of its column, which is null for the usual value.
             pub fn column(self) -> Option<&'static str> {

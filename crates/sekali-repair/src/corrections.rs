@@ -23,7 +23,7 @@ pub struct Erase {
 }
 
 const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased', status_reason = 'erased_by_operator', \
-    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_token = null \
+    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_holder = null \
     where seq = ? and processing_status <> 'processing'";
 
 /// Also discards a message that is being sent.

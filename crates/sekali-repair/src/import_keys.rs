@@ -6,7 +6,6 @@
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_engine::store::markers;
 use sekali_model::event::StoredAnswer;
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
@@ -63,12 +62,12 @@ static KEYS: Insert = Insert::new(
         ("payload_hash", Kind::Bytes),
         ("fingerprint", Kind::Bytes),
         ("origin", Kind::Key),
-        ("lease_token", Kind::Key),
+        ("lease_holder", Kind::Key),
     ],
     OnConflict::Ignore,
 )
 .returning("seq, source, scope, event_id")
-.marked_by("lease_token");
+.marked_by("lease_holder");
 
 impl Transaction for ImportKeys {
     /// The number of keys that were new.
@@ -86,7 +85,6 @@ impl Transaction for ImportKeys {
             .map(|key| key.answer.as_ref().map(StoredAnswer::to_bytes))
             .collect();
 
-        let (signature_valid, payload_hash) = markers::IMPORTED;
         let mut rows = ValueRows::with_capacity(17, self.keys.len());
         for (key, answer) in self.keys.iter().zip(&answers) {
             rows.push([
@@ -105,8 +103,8 @@ impl Transaction for ImportKeys {
                 Value::Text(""),
                 Value::Text(""),
                 0_i64.into(),
-                signature_valid.into(),
-                Value::Bytes(payload_hash),
+                0_i64.into(),
+                Value::Bytes(&[]),
                 Value::Bytes(&[]),
                 EventOrigin::Imported.column().into(),
                 mark.as_deref().into(),

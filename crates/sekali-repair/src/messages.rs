@@ -3,7 +3,6 @@
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_engine::store::markers::RETRY_NOTE_ATTEMPT;
 use sekali_engine::store::outbox::wake;
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, Status};
@@ -37,7 +36,7 @@ pub(crate) use can_change;
 
 const CHANGE: &str = concat!(
     "update webhook_outbox set processing_status = ?, status_reason = ?, next_attempt_at = ?, \
-    processed_at = ?, stale = case when ? = 1 then 1 else stale end, attempts = 0, lease_until = null, lease_token = null \
+    processed_at = ?, stale = case when ? = 1 then 1 else stale end, attempts = 0, lease_until = null, lease_holder = null \
     where seq = ? and coalesce(status_reason, '') <> ? and ",
     can_change!()
 );
@@ -204,7 +203,7 @@ impl Transaction for RetryMessages {
             rows.push([
                 Value::Int(*seq),
                 Value::Text("retry_note"),
-                RETRY_NOTE_ATTEMPT.into(),
+                Value::Int(0),
                 now_ms.into(),
                 Value::Int(0),
                 Value::Text(Status::Received.code()),

@@ -1,30 +1,27 @@
 //! Stores what a node has witnessed, and what no other table shows afterwards.
 //!
-//! Each module records one kind of evidence, and `health` reports it. All of it is one JSON value,
-//! in a row of `webhook_reconciliations`. So a check for problems takes one statement for it, and a
-//! healthy receiver never writes it.
+//! Each module records one kind of evidence, and `health` reports it. A source has one row of
+//! `webhook_incidents`, with a column for each kind. A healthy receiver never writes it.
 
 use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
+use serde_json::json;
+
+use crate::json_column;
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
-use serde::{Deserialize, Serialize};
 
 pub mod disagreements;
 pub mod fills;
 pub mod strays;
 pub mod units;
 
-/// The key of the row. No source and no job has one that begins with a slash.
-const KEY: &str = "/incidents";
-
 /// The evidence about each source, by its id.
 pub(crate) type Incidents = BTreeMap<String, SourceIncidents>;
 
-/// The evidence about one source. The serialized names are stored.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+/// The evidence about one source.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct SourceIncidents {
     pub(crate) fills: Option<fills::FilledRuns>,
     pub(crate) strays: Option<strays::StrayRequests>,
@@ -54,12 +51,18 @@ impl Transaction for ReadIncidents {
     const STEP: &'static str = "read what nodes have witnessed";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Incidents> {
-        const READ: &str = "select findings from webhook_reconciliations where source = ?";
-        let json = conn
-            .query_value::<Option<String>>(READ, &[KEY.into()])
-            .await;
-        let json = json.step(Self::STEP)?.flatten().unwrap_or_default();
-        Ok(serde_json::from_str(&json).unwrap_or_default())
+        const READ: &str =
+            "select source, fills, strays, disagreements, wrong_units from webhook_incidents";
+        let all = conn.query(READ, &[], |row| {
+            let own = SourceIncidents {
+                fills: json_column::read(row, "fills")?,
+                strays: json_column::read(row, "strays")?,
+                disagreements: json_column::read(row, "disagreements")?,
+                wrong_units: json_column::read(row, "wrong_units")?,
+            };
+            Ok((row.get("source")?, own))
+        });
+        Ok(all.await.step(Self::STEP)?.into_iter().collect())
     }
 }
 
@@ -70,11 +73,11 @@ struct UpdateIncidents<F> {
 
 /// Creates or locks the row.
 static LOCK: Insert = Insert::new(
-    "webhook_reconciliations",
-    &[("source", Kind::Key), ("api_host", Kind::Key)],
+    "webhook_incidents",
+    &[("source", Kind::Key), ("updated_at", Kind::Int)],
     OnConflict::Update {
         key: "source",
-        columns: &["api_host"],
+        columns: &["updated_at"],
     },
 );
 
@@ -83,19 +86,31 @@ impl<F: Fn(&mut SourceIncidents) + Send + Sync + 'static> Transaction for Update
     const STEP: &'static str = "record what a node has witnessed";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const SAVE: &str = "update webhook_reconciliations set findings = ? where source = ?";
+        const SAVE: &str = "update webhook_incidents set fills = ?, strays = ?, disagreements = ?, wrong_units = ? where source = ?";
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let mut rows = ValueRows::with_capacity(2, 1);
-        rows.push([KEY, ""].map(Value::Text));
+        rows.push([Value::Text(&self.source), now_ms.into()]);
         conn.change(BulkWrite::insert(&LOCK, rows))
             .await
             .step(Self::STEP)?;
 
         let mut all = ReadIncidents.run(conn).await?;
-        (self.change)(all.entry(self.source.clone()).or_default());
-        all.retain(|_, own| *own != SourceIncidents::default());
+        let mut own = all.remove(&self.source).unwrap_or_default();
+        (self.change)(&mut own);
 
-        let json = serde_json::json!(all).to_string();
-        let saved = conn.execute(SAVE, &[&*json, KEY].map(Value::Text)).await;
-        saved.step(Self::STEP).map(drop)
+        let kinds = [
+            json!(own.fills),
+            json!(own.strays),
+            json!(own.disagreements),
+            json!(own.wrong_units),
+        ];
+        let columns = kinds.map(|json| json.to_string());
+        let values = Vec::from_iter(
+            columns
+                .iter()
+                .chain([&self.source])
+                .map(|text| Value::Text(text)),
+        );
+        conn.execute(SAVE, &values).await.step(Self::STEP).map(drop)
     }
 }

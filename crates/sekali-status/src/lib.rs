@@ -30,6 +30,7 @@ pub mod handlers;
 pub mod health;
 pub mod idle;
 pub mod incidents;
+mod json_column;
 pub mod matching;
 pub mod nodes;
 pub mod outages;

@@ -5,11 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use sekali_model::clock::Clock;
 use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _};
 
 use super::driver::Driver;
+use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION, should_run};
+use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION, facts, should_run};
 use crate::namespace::private::revoke_public;
 use crate::namespace::{self, qualified};
 use crate::settings::{Schema, StoreSettings};
@@ -137,11 +139,22 @@ pub(super) async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbErro
 
         let mut transaction = sqlx::Connection::begin(&mut *db).await?;
         transaction.execute(sqlx::raw_sql(*sql)).await?;
+        convert::<sqlx::Postgres>(&mut transaction, index + 1).await?;
         script(&mut transaction, revoke.clone()).await?;
         record_version.execute(&mut *transaction).await?;
         transaction.commit().await?;
     }
     Ok(())
+}
+
+/// Runs the part of a version's migration that is not SQL, if it has one.
+async fn convert<DB: Driver>(db: &mut DB::Connection, version: usize) -> Result<(), DbError> {
+    if version != facts::VERSION {
+        return Ok(());
+    }
+    let (functions, shared) = Default::default();
+    let state = ConnectionState::new(&Clock::System, None, &functions);
+    facts::convert(&mut DB::conn(db, state, &shared)).await
 }
 
 /// Drops the invalid indexes that an interrupted build left behind.
@@ -273,8 +286,8 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
         if sql.starts_with(CONCURRENTLY) {
             for statement in statements(sql) {
-                if statement.contains("add column") {
-                    add_columns_with_retries(db, statement).await?;
+                if statement.contains("add column") || statement.contains("rename column") {
+                    alter_columns_with_retries(db, statement).await?;
                 } else {
                     run_idempotently(db, statement).await?;
                 }
@@ -285,14 +298,17 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
 
         let record_version =
             sqlx::query("insert ignore into webhook_schema (version) values (?)").bind(version);
-        record_version.execute(&mut *db).await?;
+        let mut transaction = sqlx::Connection::begin(&mut *db).await?;
+        convert::<sqlx::MySql>(&mut transaction, index + 1).await?;
+        record_version.execute(&mut *transaction).await?;
+        transaction.commit().await?;
     }
     Ok(())
 }
 
-/// Adds columns to a busy table, as [`alter_with_retries`] does on PostgreSQL. An index build is
+/// Changes the columns of a busy table, as [`alter_with_retries`] does on PostgreSQL. An index build is
 /// not run this way, because it locks the table at its end, and a timeout would discard the build.
-async fn add_columns_with_retries(
+async fn alter_columns_with_retries(
     db: &mut MySqlConnection,
     statement: &'static str,
 ) -> Result<(), DbError> {
@@ -317,8 +333,9 @@ async fn run_idempotently(
     db: &mut MySqlConnection,
     statement: &'static str,
 ) -> Result<(), DbError> {
-    /// The column exists, the index exists, or there is nothing to drop.
-    const ALREADY_APPLIED: [u16; 3] = [1060, 1061, 1091];
+    /// The column has been renamed, the column exists, the index exists, or there is nothing to
+    /// drop.
+    const ALREADY_APPLIED: [u16; 4] = [1054, 1060, 1061, 1091];
     match db.execute(sqlx::raw_sql(statement)).await {
         Err(sqlx::Error::Database(error))
             if error

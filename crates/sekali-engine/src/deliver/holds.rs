@@ -16,7 +16,7 @@ use tokio::sync::RwLock;
 use super::Relay;
 use super::judge::unattempted;
 use crate::store::{
-    FirstImport, LeasedMessage, Leases, NextAttempt, ReadFirstImport, SettledMessage, held_message,
+    FirstImport, LeasedMessage, Leases, MarkHeld, NextAttempt, ReadFirstImport, SettledMessage,
     wake_held_messages,
 };
 
@@ -55,6 +55,13 @@ impl Relay {
         };
         let (held, others): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_held);
         if !held.is_empty() {
+            let marks = held
+                .iter()
+                .map(|message| (message.seq, message.source.to_string()));
+            // Without the mark, a message waits for its recheck.
+            if let Err(error) = self.claims.store.write(MarkHeld(marks.collect())).await {
+                self.claims.store_failed("hold messages", &error);
+            }
             self.settle(held.iter().map(put_aside).collect(), leases)
                 .await;
         }
@@ -118,7 +125,10 @@ impl Relay {
 fn put_aside(message: &LeasedMessage) -> SettledMessage {
     SettledMessage {
         reason: Some(Reason::WaitingForMessage),
-        message: Some(held_message(&message.source)),
+        message: Some(format!(
+            "held until the first import of source {} is complete",
+            message.source
+        )),
         next_attempt: Some(NextAttempt::In(RECHECK_MS)),
         // With its order key, the wait would be shortened to a second, since no predecessor is the
         // cause.

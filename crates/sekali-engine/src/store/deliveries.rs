@@ -122,3 +122,16 @@ impl Transaction for WriteRejected {
         Ok(())
     }
 }
+
+/// The SQL for whether the row `d` of `webhook_deliveries` records a request.
+///
+/// An imported object or a filled-in event has such a row too. A request nearly always has a
+/// signature, which spares the look at its event. An address proves less, since the row that stores
+/// a filled-in event has that of the API.
+#[macro_export]
+macro_rules! is_request {
+    () => {
+        "(d.signature_valid is not null or (d.remote_address is not null and d.outcome <> 'accepted') \
+         or (select i.origin from webhook_inbox i where i.seq = d.inbox_seq) is null)"
+    };
+}

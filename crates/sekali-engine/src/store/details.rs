@@ -1,17 +1,12 @@
 //! Writes and reads an event's [`Detail`], a code that tells apart the cases of one [`Reason`].
 //!
-//! A new fact about an event gets a column or a detail code. [`Reason`] cannot grow, because it is
-//! a released enum and old nodes read its codes. Version 0.1.2 had no details, so it borrowed
-//! existing reasons and prefixes of `error_message` for such facts. Those reasons and prefixes are
-//! still written, beside the detail. [`markers`](super::markers) covers the fields that 0.1.1 used.
-//!
-//! Old nodes and operators' commands change an event's state and leave `status_detail` as it is. So
+//! A redrive and most attempts change an event's state and leave `status_detail` as it is. So
 //! `status_detail_at` repeats the time of the state that the code explains, and the code counts
 //! only while the two are equal.
 //!
 //! Example: an event becomes a dead letter at 10:00 with the detail `wait_timed_out`. An operator
-//! redrives it, and an old node applies it at 11:00. The code is still stored, but
-//! `status_detail_at` differs from `processed_at`, so the event has no detail.
+//! redrives it, and it is due at 11:00. The code is still stored, but `status_detail_at` differs
+//! from `next_attempt_at`, so the event has no detail.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Update, ValueRows};
@@ -26,10 +21,6 @@ static SAVE: Update = Update::new(
     "seq = {0} and (status_detail is not null or {1} is not null)",
     &[Kind::Int, Kind::Key],
 );
-
-/// How the `error_message` of an event with [`Detail::LiveIgnored`] begins.
-/// Old nodes and roles with old grants store only this, so it must not change.
-pub const LIVE_IGNORED_MESSAGE: &str = "a live event runs nothing";
 
 /// Sets or clears the details of events, by `seq`, after this transaction has saved their states.
 ///
@@ -61,8 +52,7 @@ macro_rules! detail_columns {
 pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
     let state_at_ms: Option<i64> = match (row.get("processing_status")?, row.get("status_reason")?)
     {
-        // Only a held event has this status and reason.
-        // So it gets a detail even if an old node holds it and has stored none.
+        // Only a held event has this status and reason. Waking it changes its time.
         (Some(Status::Received), Some(Reason::EffectFailed)) => {
             let stored = detail_of_state(row, row.get("next_attempt_at")?)?;
             return Ok(stored.or(Some(Detail::WaitingForTable)));
@@ -80,12 +70,9 @@ pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
             }
             row.get("next_attempt_at")?
         }
-        // Operators must learn of these two even if no detail was stored.
+        // This pair has only one meaning.
         (Some(Status::IgnoredTransition), Some(Reason::TransitionTimedOut)) => {
             return Ok(Some(Detail::EarlierStateMissing));
-        }
-        (Some(Status::IgnoredUnmatched), _) if says_live_ignored(row)? => {
-            return Ok(Some(Detail::LiveIgnored));
         }
         // A discarded or erased event keeps the time of its previous state, so an outdated detail
         // would still match.
@@ -94,11 +81,6 @@ pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
         (Some(_), _) => row.get("processed_at")?,
     };
     detail_of_state(row, state_at_ms)
-}
-
-fn says_live_ignored(row: &NamedRow<'_>) -> Result<bool, DbError> {
-    let message: Option<String> = row.get("error_message")?;
-    Ok(message.is_some_and(|message| message.starts_with(LIVE_IGNORED_MESSAGE)))
 }
 
 /// Returns the stored detail if it was written for the state with this time.

@@ -6,13 +6,12 @@
 //! *first import* is complete. That is an import that began after the first webhook. An earlier one
 //! does not count, because objects may have changed between it and the first webhook.
 //!
-//! The record is a row of `webhook_reconciliations`.
-//! It only ever advances, so nodes need no lock for it.
+//! The record only ever advances, so nodes need no lock for it.
 
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Update, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::limits::NEVER_MS;
 
@@ -20,9 +19,6 @@ use super::outbox::wake_seqs;
 
 /// How many messages one transaction wakes.
 const WAKE_LEN: usize = 500;
-
-/// How the `error_message` of a held message begins.
-pub const HELD_MESSAGE: &str = "held until the first import";
 
 /// How far a source's first import has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,10 +31,6 @@ pub enum FirstImport {
     Complete,
 }
 
-fn row_key(source: &str) -> String {
-    format!("{source}/first_import")
-}
-
 /// Reads how far a source's first import has come.
 pub struct ReadFirstImport(pub Arc<str>);
 
@@ -47,13 +39,11 @@ impl Transaction for ReadFirstImport {
     const STEP: &'static str = "read whether the first import is complete";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<FirstImport> {
-        const READ: &str =
-            "select scheduled_at, checked_until from webhook_reconciliations where source = ?";
-        let key = row_key(&self.0);
-        let values = [Value::Text(&key)];
+        const READ: &str = "select due_at, began_at from webhook_first_imports where source = ?";
+        let values = [Value::Text(&self.0)];
         let found = conn.query_one(READ, &values, |row| {
-            let due_since_ms = row.get("scheduled_at")?;
-            Ok(match row.get::<Option<i64>>("checked_until")? {
+            let due_since_ms = row.get("due_at")?;
+            Ok(match row.get::<Option<i64>>("began_at")? {
                 Some(_) => FirstImport::Complete,
                 None => FirstImport::DueSince(due_since_ms),
             })
@@ -70,12 +60,8 @@ impl Transaction for ReadFirstImport {
 pub struct ScheduleFirstImport(pub Arc<str>);
 
 static INSERT_DUE: Insert = Insert::new(
-    "webhook_reconciliations",
-    &[
-        ("source", Kind::Key),
-        ("api_host", Kind::Key),
-        ("scheduled_at", Kind::Int),
-    ],
+    "webhook_first_imports",
+    &[("source", Kind::Key), ("due_at", Kind::Int)],
     OnConflict::Ignore,
 );
 
@@ -85,9 +71,8 @@ impl Transaction for ScheduleFirstImport {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
-        let key = row_key(&self.0);
-        let mut rows = ValueRows::with_capacity(3, 1);
-        rows.push([Value::Text(&key), Value::Text(""), now_ms.into()]);
+        let mut rows = ValueRows::with_capacity(2, 1);
+        rows.push([Value::Text(&self.0), now_ms.into()]);
         let insert = conn.change(BulkWrite::insert(&INSERT_DUE, rows));
         insert.await.step(Self::STEP).map(drop)
     }
@@ -107,18 +92,38 @@ impl Transaction for CompleteFirstImport {
     const STEP: &'static str = "record that the first import is complete";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const COMPLETE: &str = "update webhook_reconciliations set checked_until = ? \
-            where source = ? and scheduled_at <= ? and checked_until is null";
-        let key = row_key(&self.source);
+        const COMPLETE: &str = "update webhook_first_imports set began_at = ? where source = ? and due_at <= ? and began_at is null";
         let began_at_ms = Value::from(self.began_at_ms);
-        let values = [began_at_ms, Value::Text(&key), began_at_ms];
+        let values = [began_at_ms, Value::Text(&self.source), began_at_ms];
         Ok(conn.execute(COMPLETE, &values).await.step(Self::STEP)? > 0)
     }
 }
 
-/// Returns the `error_message` of a source's held messages. They are found again by it.
-pub(crate) fn held_message(source: &str) -> String {
-    format!("{HELD_MESSAGE} of source {source} is complete")
+/// Marks messages as held, each by its number and with its source.
+///
+/// The mark is never cleared. It counts only while the message has the reason
+/// `waiting_for_message`, and at worst wakes it too early.
+pub(crate) struct MarkHeld(pub(crate) Vec<(i64, String)>);
+
+static MARK_HELD: Update = Update::new(
+    "webhook_outbox",
+    "held_for = {1}",
+    "seq = {0} and held_for is null",
+    &[Kind::Int, Kind::Key],
+);
+
+impl Transaction for MarkHeld {
+    type Output = u64;
+    const STEP: &'static str = "hold messages for the first import";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
+        let mut rows = ValueRows::with_capacity(2, self.0.len());
+        for (seq, source) in &self.0 {
+            rows.push([(*seq).into(), Value::Text(source)]);
+        }
+        let mark = conn.change(BulkWrite::update(&MARK_HELD, rows));
+        mark.await.step(Self::STEP)
+    }
 }
 
 /// Makes the messages due that were held for a source's first import, oldest first.
@@ -130,7 +135,7 @@ pub(crate) async fn wake_held_messages(
 ) -> Result<usize> {
     let read = ReadHeldMessages {
         destination: destination.clone(),
-        text: held_message(source),
+        source: source.to_owned(),
     };
     let held = store.read(read).await?;
     for seqs in held.chunks(WAKE_LEN) {
@@ -141,7 +146,7 @@ pub(crate) async fn wake_held_messages(
 
 struct ReadHeldMessages {
     destination: Arc<str>,
-    text: String,
+    source: String,
 }
 
 impl Transaction for ReadHeldMessages {
@@ -150,11 +155,11 @@ impl Transaction for ReadHeldMessages {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         const HELD: &str = "select seq from webhook_outbox where destination = ? and next_attempt_at < ? \
-            and processing_status = 'received' and error_message = ?";
+            and processing_status = 'received' and status_reason = 'waiting_for_message' and held_for = ?";
         let values = [
             Value::Text(&self.destination),
             NEVER_MS.into(),
-            Value::Text(&self.text),
+            Value::Text(&self.source),
         ];
         let mut seqs: Vec<i64> = conn.query_column(HELD, &values).await.step(Self::STEP)?;
         seqs.sort_unstable();

@@ -56,7 +56,6 @@
 //! independent of each other, so they share a round trip. MariaDB gets a short packet as one block,
 //! which has one answer.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +68,7 @@ use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
-use super::{deliveries, details, markers, payloads, positions, queue};
+use super::{deliveries, details, payloads, positions, queue};
 
 mod admission;
 mod codes;
@@ -299,11 +298,7 @@ async fn write_batch(
 ) -> Result<Option<i64>, DbError> {
     let with_delivery = |event: &InsertedEvent| (event.seq, &batch[event.index]);
     let in_key_order: Vec<_> = inserted.iter().map(with_delivery).collect();
-    let headers: Vec<_> = in_key_order
-        .iter()
-        .map(|(_, delivery)| markers::headers(&delivery.event))
-        .collect();
-    let payloads = payload_rows(&in_key_order, &headers);
+    let payloads = payload_rows(&in_key_order);
     let settled = settled_positions(&in_key_order);
 
     // A chunk lists its events in arrival order.
@@ -365,12 +360,12 @@ macro_rules! insert_events {
                 ("next_attempt_at", Kind::Int),
                 ("processed_at", Kind::Int),
                 ("traceparent", Kind::Key),
-                ("lease_token", Kind::Key),
+                ("lease_holder", Kind::Key),
             ]),
             OnConflict::Ignore,
         )
         .returning("seq, source, scope, event_id")
-        .marked_by("lease_token")
+        .marked_by("lease_holder")
     };
 }
 
@@ -392,7 +387,7 @@ async fn insert_events(
     const STEP: &str = "store events";
 
     // MySQL does not report which rows an insert has added. There they get a random tag in
-    // `lease_token`, by which they are found again. The event's first real lease overwrites the
+    // `lease_holder`, by which they are found again. The event's first real lease overwrites the
     // tag.
     let tag = if conn.reports_new_rows() {
         None
@@ -472,15 +467,19 @@ static PAYLOADS: Insert = Insert::new(
 );
 
 /// Builds the insert for the payloads of new events. An event that was erased on arrival gets none.
-fn payload_rows<'d>(events: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
+fn payload_rows<'d>(events: &[(i64, &'d Delivery)]) -> BulkWrite<'d> {
     let mut rows = ValueRows::with_capacity(6, events.len());
-    for ((seq, delivery), headers) in events.iter().zip(headers) {
+    for (seq, delivery) in events {
         if known::is_erased(delivery) {
             continue;
         }
         let context = delivery.event.context.as_deref();
         rows.push_both(
-            [(*seq).into(), Value::Text(headers), context.into()],
+            [
+                (*seq).into(),
+                Value::Text(&delivery.event.headers),
+                context.into(),
+            ],
             payloads::columns(&delivery.event),
         );
     }

@@ -18,10 +18,10 @@ use sekali_model::order::Position;
 use sekali_model::private::Private;
 use sekali_model::reason::Status;
 
+use super::answers;
 use super::chunks::ChunkRemainder;
 use super::payloads::StoredBody;
 use super::timeout::WORKER_TIMEOUT;
-use super::{answers, markers};
 
 /// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
@@ -318,7 +318,7 @@ pub(crate) struct ReadLeasedEvents {
 ///
 /// The columns are listed in the order in which the code reads them, because that is the fastest.
 static EVENTS: Select = Select::new(
-    "i.processing_status, i.lease_token, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
+    "i.processing_status, i.lease_holder, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
      p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
      i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.allowed_effects, i.key_form, \
      i.traceparent, p.body, p.encoding, p.raw_bytes, p.context, i.response",
@@ -360,7 +360,7 @@ pub(super) fn is_still_leased(row: &NamedRow<'_>, token: Option<&str>) -> Result
     Ok(match token {
         Some(token) => {
             status == Some(Status::Processing)
-                && row.get::<Option<String>>("lease_token")?.as_deref() == Some(token)
+                && row.get::<Option<String>>("lease_holder")?.as_deref() == Some(token)
         }
         None => {
             status == Some(Status::Received) && row.get::<Option<i64>>("next_attempt_at")?.is_none()
@@ -400,7 +400,6 @@ fn decode_event(
     // If `headers` was overwritten with another type, treat the payload as unreadable, so that only
     // this event fails.
     let headers = row.get::<Option<String>>("headers").ok().flatten();
-    let headers_text = headers.as_deref().unwrap_or_default();
 
     // An event in a chunk has been due since it arrived.
     let seq: i64 = row.get("seq")?;
@@ -440,8 +439,8 @@ fn decode_event(
         was_taken_over,
         waited_for: row.get("status_reason")?,
         bypasses_equal_version: row.get("bypass_equal")?,
-        allowed_effects: markers::allowed_effects(row.get("allowed_effects")?, headers_text),
-        key_form: markers::key_form(row.get("key_form")?, headers_text),
+        allowed_effects: row.get::<Option<_>>("allowed_effects")?.unwrap_or_default(),
+        key_form: row.get::<Option<_>>("key_form")?.unwrap_or_default(),
         token: token.map(str::to_owned),
         traceparent: row.get("traceparent")?,
         body: match StoredBody::read_bytes(row)? {

@@ -67,7 +67,7 @@ pub(crate) struct NewMessage<'m> {
     pub(crate) handler_position: Option<&'m HandlerPosition>,
 }
 
-/// Inserts messages. MySQL does not report new rows, so there `lease_token` gets a random tag by
+/// Inserts messages. MySQL does not report new rows, so there `lease_holder` gets a random tag by
 /// which they are found again.
 static INSERT: Insert = Insert::new(
     "webhook_outbox",
@@ -90,12 +90,12 @@ static INSERT: Insert = Insert::new(
         ("replayed_at", Kind::Int),
         ("latest_only", Kind::Int),
         ("message_id", Kind::Key),
-        ("lease_token", Kind::Key),
+        ("lease_holder", Kind::Key),
     ],
     OnConflict::Fail,
 )
 .returning("seq, nonce")
-.marked_by("lease_token");
+.marked_by("lease_holder");
 
 /// The result of [`write_messages`].
 #[derive(Default)]
@@ -365,7 +365,7 @@ const ORIGINAL_BODY: &str = "select p.body, p.encoding, p.raw_bytes \
 /// attempt. `first_wait` is read only for a scheduled message, because a message in a chunk has
 /// never waited.
 static LEASED: Select = Select::new(
-    "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.inbox_seq, o.order_key, o.topic, o.stale, \
+    "o.processing_status, o.lease_holder, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.inbox_seq, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
      i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
      case when o.body is null then p.encoding end as encoding, p.raw_bytes, case when o.body is null then i.payload_hash end as payload_hash, \

@@ -9,7 +9,6 @@ use sekali_model::reason::{Detail, Reason, Status};
 
 use super::attempts::{Attempt, insert_attempts};
 use super::details;
-use super::markers::IS_OVERTAKEN;
 use super::scan::EventFilter;
 use crate::detail_columns;
 
@@ -32,7 +31,7 @@ pub struct Redrive {
 ///
 /// Parameters: reason, due time, whether this is a replay, `seq`, expected status.
 const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
-    next_attempt_at = ?, lease_until = null, lease_token = null, error_message = null, processed_at = null, \
+    next_attempt_at = ?, lease_until = null, lease_holder = null, error_message = null, processed_at = null, \
     response = case when ? = 0 then response end \
     where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)";
 
@@ -215,6 +214,14 @@ impl Transaction for FindRedrivable {
         Ok(seqs)
     }
 }
+
+/// The SQL condition that a row of `webhook_inbox` is a dead letter because a later event of its
+/// entity was applied while it waited for a row. It is never null.
+///
+/// Only a migration sets `overtaken_at`, since such an event is ignored as late today. Any later
+/// attempt changes `processed_at`, and so ends the mark.
+pub const IS_OVERTAKEN: &str =
+    "(processing_status = 'dead_letter' and coalesce(overtaken_at = processed_at, false))";
 
 /// Returns these events without the [overtaken](IS_OVERTAKEN) ones, which would overwrite a later
 /// event's values.

@@ -57,8 +57,8 @@ pub(crate) struct StatusUpdate {
 static SAVE_STATE: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
-     attempts = {7}, lease_until = null, lease_token = null",
-    "seq = {0} and ((lease_token = {1} and processing_status = 'processing') \
+     attempts = {7}, lease_until = null, lease_holder = null",
+    "seq = {0} and ((lease_holder = {1} and processing_status = 'processing') \
      or ({1} is null and processing_status = 'received' and next_attempt_at is null))",
     &[
         Kind::Int,
@@ -78,8 +78,8 @@ static SAVE_STATE_AND_ANSWER: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
      attempts = {7}, response = coalesce({8}, response), \
-     http_status = coalesce({9}, http_status), lease_until = null, lease_token = null",
-    "seq = {0} and ((lease_token = {1} and processing_status = 'processing') \
+     http_status = coalesce({9}, http_status), lease_until = null, lease_holder = null",
+    "seq = {0} and ((lease_holder = {1} and processing_status = 'processing') \
      or ({1} is null and processing_status = 'received' and next_attempt_at is null))",
     &[
         Kind::Int,

@@ -15,15 +15,21 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_model::error::storable;
 use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::Detail;
 use sekali_model::timings;
 use serde::Serialize;
 
 use super::chunks::parse_seqs;
 use super::timeout::WORKER_TIMEOUT;
 
-mod message;
+/// How the `error_message` begins of an event that cannot be applied for an outside reason, such as
+/// a lock or a failing database. It is no fact about the event, and ends with its next attempt.
+const STALLED: &str = "stalled: ";
 
-pub(crate) use message::StallMessage;
+/// Returns the `error_message` for such a cause.
+pub(crate) fn stall_message(cause: &str) -> String {
+    format!("{STALLED}{cause}")
+}
 
 /// A source whose events are due while none is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -109,10 +115,10 @@ pub(crate) struct DueEvents {
 
 impl DueEvents {
     /// Records why the oldest event is not applied.
-    fn set_cause(&mut self, message: StallMessage<'_>) {
-        self.error = Some(message.cause());
-        self.waits_for_lock = matches!(message, StallMessage::Lock(_));
-        self.waits_for_provider = matches!(message, StallMessage::Provider(_));
+    fn set_cause(&mut self, (cause, detail): (String, Option<Detail>)) {
+        self.error = Some(cause);
+        self.waits_for_lock = detail == Some(Detail::WaitingForLock);
+        self.waits_for_provider = detail == Some(Detail::WaitingForProvider);
     }
 
     /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old
@@ -150,16 +156,15 @@ const SCHEDULED: &str = "select source, count(*) as due, min(next_attempt_at) as
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
     and (next_attempt_at <= ? or processing_status = 'processing') group by source";
 
-/// Counts each source's held events.
-/// Parameters: [`NEVER_MS`], the pattern of a message about a lock.
+/// Counts each source's held events. Parameter: [`NEVER_MS`].
 ///
 /// An event that waits for a row's lock is tried often.
 /// It is `processing` during each try, and must still be counted then.
 const HELD: &str = "select source, count(*) as held, min(seq) as oldest_seq, min(received_at) as since from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and status_reason = 'effect_failed' \
-    and (processing_status = 'received' or (processing_status = 'processing' and error_message like ?)) group by source";
+    and (processing_status = 'received' or (processing_status = 'processing' and status_detail = 'waiting_for_lock')) group by source";
 
-const ERROR: &str = "select error_message from webhook_inbox where seq = ?";
+const ERROR: &str = "select error_message, status_detail from webhook_inbox where seq = ?";
 
 impl Transaction for ReadDue {
     type Output = Vec<DueEvents>;
@@ -174,23 +179,21 @@ impl Transaction for ReadDue {
         let mut sources = read_due(conn, now_ms).await?;
 
         for due in sources.values_mut() {
-            let stored = read_message(conn, due.oldest_seq).await?;
-            match StallMessage::parse(&stored) {
+            match read_cause(conn, due.oldest_seq).await? {
                 // An event that was held keeps its message until its next attempt, although the
                 // lock may be gone.
-                Some(StallMessage::Lock(_)) | None => {}
-                Some(message) => due.set_cause(message),
+                Some((_, Some(Detail::WaitingForLock))) | None => {}
+                Some(cause) => due.set_cause(cause),
             }
         }
 
         // If a source has held events with a known cause, they are reported in place of its due
         // events.
         for mut held in read_held(conn, now_ms).await? {
-            let stored = read_message(conn, held.oldest_seq).await?;
-            let Some(message) = StallMessage::parse(&stored) else {
+            let Some(cause) = read_cause(conn, held.oldest_seq).await? else {
                 continue;
             };
-            held.set_cause(message);
+            held.set_cause(cause);
 
             // A short lock is not a stall, because it is part of many migrations.
             let is_short_lock = held.waits_for_lock && held.due_for_ms < timings::STUCK_AFTER.ms();
@@ -260,8 +263,7 @@ async fn read_due(conn: &mut Conn<'_>, now_ms: i64) -> Result<BTreeMap<String, D
 
 /// Sums up each source's held events. The cause is not read.
 async fn read_held(conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<DueEvents>> {
-    let lock_pattern = StallMessage::Lock("%").to_string();
-    let values = [NEVER_MS.into(), lock_pattern.as_str().into()];
+    let values = [NEVER_MS.into()];
     let held = conn.query(HELD, &values, |row| {
         Ok(DueEvents {
             source: row.get("source")?,
@@ -277,13 +279,16 @@ async fn read_held(conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<DueEvents>> {
     held.await.step(ReadDue::STEP)
 }
 
-/// Reads an event's `error_message`. It is empty if there is none.
-async fn read_message(conn: &mut Conn<'_>, seq: i64) -> Result<String> {
-    let message = conn
-        .query_value::<Option<String>>(ERROR, &[seq.into()])
-        .await
-        .step(ReadDue::STEP)?;
-    Ok(message.flatten().unwrap_or_default())
+/// Reads why an event is stalled, if it is.
+async fn read_cause(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(String, Option<Detail>)>> {
+    let values = [seq.into()];
+    let cause = conn.query_one(ERROR, &values, |row| {
+        let message: Option<String> = row.get("error_message")?;
+        let cause = message.and_then(|message| Some(message.strip_prefix(STALLED)?.to_owned()));
+        let detail = row.get("status_detail")?;
+        Ok(cause.map(|cause| (cause, detail)))
+    });
+    Ok(cause.await.step(ReadDue::STEP)?.flatten())
 }
 
 /// Reads whether no attempt has ended within [`timings::STALLED_AFTER`].
@@ -326,9 +331,9 @@ impl Transaction for RecordStall {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const RECORD: &str = "update webhook_inbox set error_message = ? \
+        const RECORD: &str = "update webhook_inbox set error_message = ?, status_detail = null \
             where seq = ? and processing_status in ('received', 'failed', 'processing')";
-        let message = storable(&StallMessage::Database(&self.error).to_string());
+        let message = storable(&stall_message(&self.error));
         conn.execute(RECORD, &[message.as_str().into(), self.seq.into()])
             .await
             .step(Self::STEP)

@@ -8,8 +8,6 @@ use sekali_model::event::Delivery;
 use sekali_model::limits::MAX_VARIANTS;
 use serde::Serialize;
 
-use super::markers;
-
 /// A variant: different content under a known event id, or known content under a new id.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -94,14 +92,13 @@ pub(super) async fn store_variant(
         return Ok(());
     }
 
-    let headers = markers::headers(event);
     let values = [
         seq.into(),
         Value::Text(&event.event_id),
         hash,
         received_at_ms.into(),
         received_at_ms.into(),
-        Value::Text(&headers),
+        Value::Text(&event.headers),
         Value::Bytes(&event.body),
         decision.into(),
     ];

@@ -95,7 +95,7 @@ impl RunLease {
     }
 
     /// Returns the parameters `first`, followed by those for
-    /// `where source = ? and lease_token = ?`.
+    /// `where source = ? and lease_holder = ?`.
     pub(crate) fn after<'v>(&'v self, first: &[Value<'v>]) -> Vec<Value<'v>> {
         [
             first,
@@ -158,7 +158,7 @@ impl Transaction for LeaseRun {
         const STATE: &str = "select lease_until, scheduled_at, checked_until, pruned_until, manual_rest, scheduled_rest \
             from webhook_reconciliations where source = ?";
         const TAKE: &str =
-            "update webhook_reconciliations set lease_until = ?, lease_token = ? where source = ?";
+            "update webhook_reconciliations set lease_until = ?, lease_holder = ? where source = ?";
 
         let source = Value::Text(&self.lease.source);
         lock_row(conn, &self.lease.source, &self.api_host).await?;
@@ -207,7 +207,7 @@ impl Transaction for RenewRun {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const RENEW: &str = "update webhook_reconciliations set lease_until = ? where source = ? and lease_token = ?";
+        const RENEW: &str = "update webhook_reconciliations set lease_until = ? where source = ? and lease_holder = ?";
         let until = conn.now_ms().await.step(STEP)? + millis(RunLease::DURATION);
         Ok(conn
             .execute(RENEW, &self.0.after(&[until.into()]))
@@ -310,9 +310,9 @@ impl Transaction for FinishRun {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const SCHEDULE: &str = "update webhook_reconciliations set scheduled_at = ?, checked_until = ?, problem = ?, scheduled_rest = ? \
-            where source = ? and lease_token = ?";
-        const MANUAL: &str = "update webhook_reconciliations set manual_rest = ? where source = ? and lease_token = ?";
-        const RELEASE: &str = "update webhook_reconciliations set lease_until = 0, lease_token = null where source = ? and lease_token = ?";
+            where source = ? and lease_holder = ?";
+        const MANUAL: &str = "update webhook_reconciliations set manual_rest = ? where source = ? and lease_holder = ?";
+        const RELEASE: &str = "update webhook_reconciliations set lease_until = 0, lease_holder = null where source = ? and lease_holder = ?";
 
         if let Some(until) = self.checked_until {
             let now_ms = conn.now_ms().await.step(STEP)?;

@@ -9,7 +9,6 @@ use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::entities::read_entities;
-use sekali_engine::store::markers::IS_WEBHOOK;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
@@ -110,7 +109,7 @@ impl Transaction for SaveProgress {
             "manual_rest"
         };
         let save = format!(
-            "update webhook_reconciliations set {column} = ? where source = ? and lease_token = ?"
+            "update webhook_reconciliations set {column} = ? where source = ? and lease_holder = ?"
         );
         if conn
             .execute(&save, &self.lease.after(&[self.rest.as_deref().into()]))
@@ -322,11 +321,9 @@ impl Transaction for HasWebhook {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        let any = format!(
-            "select seq from webhook_inbox where source = ? and {IS_WEBHOOK} \
-             and processing_status not in ('received', 'ignored_unmatched') limit 1"
-        );
-        let found = conn.query_value::<i64>(&any, &[Value::Text(&self.0)]).await;
+        let any = "select seq from webhook_inbox where source = ? and origin is null \
+             and processing_status not in ('received', 'ignored_unmatched') limit 1";
+        let found = conn.query_value::<i64>(any, &[Value::Text(&self.0)]).await;
         Ok(found.step(Self::STEP)?.is_some())
     }
 }

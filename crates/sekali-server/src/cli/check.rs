@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
@@ -11,13 +10,11 @@ use sekali_db::error::Error;
 use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
 use sekali_engine::apply::find_table_lock;
 use sekali_engine::engine::{check_grants, check_retired};
-use sekali_http::applications::Applications;
 use sekali_model::error::chain;
 use sekali_model::warning::{Warning, WarningCode, WarningCommand};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{CheckConfig, Config, GUESS_MARK};
-use sekali_node::{run, telemetry};
-use sekali_sources::forward::Forwarder;
+use sekali_node::run;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{Source, Sources};
 use sekali_terminal::exit_code::DONE;

@@ -1,7 +1,7 @@
 //! `sekali migrate` and `prune`: commands that work on the whole database.
 
 use clap::Args;
-use sekali_db::{Compression, OtherTables, StoreSettings};
+use sekali_db::{OtherTables, StoreSettings};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::prune::Cursor;

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 
-use crate::released::databases::load;
 use crate::support::{
     Application, Connection, Kind, ORDERS, Server, Start, TestStore, assert_has, eventually, hook,
     on_each_store, order,

@@ -1,5 +1,4 @@
-//! The facts that have had columns since 0.1.2, and their markers.
-//! `released::databases` has the rows that 0.1.1 wrote.
+//! The facts about an event that have a column of their own.
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ mod details;
 pub(crate) mod overtaken;
 
 on_each_store! {
-    the_form_of_a_key_has_a_column_and_a_marker;
+    the_form_of_a_key_is_stored;
 }
 
 /// Prepares a receiver with the configuration of the recorded databases of 0.1.1.
@@ -43,28 +42,18 @@ fn keys(application: &Application) -> Vec<String> {
     keys
 }
 
-fn the_form_of_a_key_has_a_column_and_a_marker(store: &TestStore) {
+fn the_form_of_a_key_is_stored(store: &TestStore) {
     let application = Application::start(Duration::ZERO);
     let server = receiver(store, &application).serve();
     for source in ["percent", "scoped"] {
         hook("k 1", r#"{"id":"k 1"}"#).to(source).send(&server);
     }
     store.wait_applied();
-    let stored = "select key_form, headers from webhook_inbox i join webhook_payloads p on p.seq = i.seq order by i.seq";
-    let stored = store.query(stored);
-    assert_eq!(stored.lines().count(), 2, "{stored}");
-    for (line, form) in stored.lines().zip(["percent", "scoped"]) {
-        assert!(
-            line.starts_with(&format!(r#"{form}|{{":key":"{form}""#)),
-            "{line}"
-        );
-    }
-
-    // Without the marker, a replay shows that the column is read. A payload cannot be updated.
-    store.run(
-        "create table kept as select seq, body from webhook_payloads; delete from webhook_payloads; \
-         insert into webhook_payloads (seq, headers, body) select seq, '{}', body from kept",
+    assert_eq!(
+        store.query("select key_form from webhook_inbox order by seq"),
+        "percent\nscoped"
     );
+
     for source in ["percent", "scoped"] {
         server
             .start

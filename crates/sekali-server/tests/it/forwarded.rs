@@ -210,7 +210,7 @@ fn the_lease_is_renewed_while_the_application_works() {
         scope.spawn(|| send(&server, &event("e")));
 
         // Another worker's lease would end later too, but it would have another token.
-        let lease = "select lease_token || ' ' || lease_until from webhook_inbox where lease_token is not null";
+        let lease = "select lease_holder || ' ' || lease_until from webhook_inbox where lease_holder is not null";
         let mut ends = HashMap::new();
         server.steps.until_stored("a lease is extended", || {
             server.column(lease, &[]).iter().any(|lease| {

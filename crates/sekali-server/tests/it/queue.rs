@@ -241,7 +241,7 @@ fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
     pair.nodes[0].kill9();
     drop(hold);
 
-    let claimed = "select count(*) from webhook_parcels where lease_token is not null";
+    let claimed = "select count(*) from webhook_parcels where lease_holder is not null";
     let claimed = pair.database.count(claimed);
     assert!((1..200).contains(&claimed), "{claimed} chunks are claimed");
     pair.nodes[0].restart();
@@ -268,7 +268,7 @@ fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
         ));
         set_to_work(&mut pair, 2);
         eventually("the events are claimed", || {
-            let claimed = "select count(*) from webhook_parcels where lease_token is not null";
+            let claimed = "select count(*) from webhook_parcels where lease_holder is not null";
             pair.database.count(claimed) > 0
         });
         let back = pair.database.pick("overriding system value", "");

@@ -46,7 +46,7 @@ fn a_stop_finishes_requests_in_flight_and_answers_new_ones_with_503() {
     for id in &accepted {
         assert_ne!(server.status(id), "", "{id} was accepted and is not there");
     }
-    let held = "select count(*) from webhook_inbox where processing_status = 'processing' or lease_token is not null";
+    let held = "select count(*) from webhook_inbox where processing_status = 'processing' or lease_holder is not null";
     assert_eq!(server.count(held, &[]), 0, "leases were not released");
     assert!(!server.holds_chunks(), "chunks were not released");
     server.restart();

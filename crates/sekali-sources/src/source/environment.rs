@@ -151,8 +151,7 @@ impl Source {
         })
     }
 
-    /// Formats the reason why an event of another environment runs nothing. It is stored, and
-    /// recognized by its first words, which the engine's `LIVE_IGNORED_MESSAGE` repeats.
+    /// Formats the reason why an event of another environment runs nothing.
     pub fn explain_exclusion(&self, environment: Environment) -> String {
         let only = self.only_environment().unwrap_or(environment);
         format!(

@@ -1,9 +1,7 @@
 //! Reads the events that a provider's log has and the inbox lacks, and writes the commands that
 //! fill them in.
 //!
-//! `webhook_missing` has the events, and an event stops counting as soon as the inbox has it. Their
-//! types are kept beside that table, in the `findings` of the source's row, so that older nodes can
-//! go on using the table as it is.
+//! `webhook_missing` has the events, and an event stops counting as soon as the inbox has it.
 //!
 //! An event is of a *new type* if no webhook of its type had arrived by its time.
 //! Another endpoint may have handled it.
@@ -13,14 +11,12 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_model::fingerprint::payload_hash;
 use sekali_model::text::{counted, shell_word, time};
-use serde::{Deserialize, Serialize};
 
 const STEP: &str = "read the missing events";
 
 /// What is known about the type of a missing event.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingType {
     /// The event's type.
     pub name: String,
@@ -28,22 +24,14 @@ pub struct MissingType {
     pub is_new: bool,
 }
 
-/// The stored types, each with the digests of its events' keys. An erasure need not find those.
-#[derive(Default, Serialize, Deserialize)]
-struct StoredTypes {
-    missing: Vec<(MissingType, BTreeSet<String>)>,
-    /// How far back the provider's log went at the last comparison, in milliseconds UTC.
-    #[serde(default)]
-    log_start_ms: i64,
-}
-
 /// An event that is still missing.
 #[derive(Clone, Debug)]
 pub struct UnarrivedEvent {
-    digest: String,
+    /// Its tenant and its id.
+    key: (String, String),
     /// Its time in the log, in milliseconds UTC.
     pub listed_at: i64,
-    /// `None` if the log has no payload for it, or an older node has found it.
+    /// `None` if the log has no payload for it.
     pub event_type: Option<MissingType>,
     /// Whether it has left the provider's log, so that it cannot be filled in any more.
     has_expired: bool,
@@ -57,10 +45,6 @@ impl UnarrivedEvent {
     }
 }
 
-fn digest(scope: &str, event_id: &str) -> String {
-    hex::encode(&payload_hash(format!("{scope}\n{event_id}").as_bytes())[..8])
-}
-
 /// Reads a source's missing events, oldest first.
 pub struct ReadMissing(pub Arc<str>);
 
@@ -69,70 +53,24 @@ impl Transaction for ReadMissing {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const TYPES: &str = "select findings from webhook_reconciliations where source = ?";
-        const MISSING: &str = "select m.scope, m.event_id, m.listed_at from webhook_missing m where m.source = ? \
+        const MISSING: &str = "select m.scope, m.event_id, m.listed_at, m.event_type, m.is_new_type, r.log_start_at \
+            from webhook_missing m left join webhook_reconciliations r on r.source = m.source where m.source = ? \
             and (select i.seq from webhook_inbox i where i.source = m.source and i.scope = m.scope \
             and i.event_id = m.event_id) is null order by m.listed_at";
-        let source = [Value::Text(&self.0)];
 
-        let json = conn.query_value::<Option<String>>(TYPES, &source).await;
-        let stored: StoredTypes = json
-            .step(STEP)?
-            .flatten()
-            .and_then(|json| serde_json::from_str(&json).ok())
-            .unwrap_or_default();
-
-        conn.query(MISSING, &source, |row| {
-            let digest = digest(
-                &row.get::<String>("scope")?,
-                &row.get::<String>("event_id")?,
-            );
-            let group = stored
-                .missing
-                .iter()
-                .find(|(_, keys)| keys.contains(&digest));
-            let listed_at = row.get("listed_at")?;
+        conn.query(MISSING, &[Value::Text(&self.0)], |row| {
+            let (listed_at, is_new) = (row.get("listed_at")?, row.get("is_new_type")?);
+            let name: Option<String> = row.get("event_type")?;
             Ok(UnarrivedEvent {
+                key: (row.get("scope")?, row.get("event_id")?),
                 listed_at,
-                has_expired: listed_at < stored.log_start_ms,
-                event_type: group.map(|(event_type, _)| event_type.clone()),
-                digest,
+                has_expired: Some(listed_at) < row.get("log_start_at")?,
+                event_type: name.map(|name| MissingType { name, is_new }),
             })
         })
         .await
         .step(STEP)
     }
-}
-
-/// Stores the types of events that were just added to `webhook_missing`, and forgets those of the
-/// events that have left it.
-///
-/// Each event is given by its tenant and its id.
-pub async fn save_types<'e>(
-    conn: &mut Conn<'_>,
-    source: &Arc<str>,
-    log_start_ms: i64,
-    added: impl Iterator<Item = (&'e str, &'e str, &'e MissingType)>,
-) -> Result<()> {
-    const SAVE: &str = "update webhook_reconciliations set findings = ? where source = ?";
-    let added = BTreeMap::from_iter(added.map(|(scope, id, own)| (digest(scope, id), own)));
-
-    let mut groups = BTreeMap::<MissingType, BTreeSet<String>>::new();
-    for event in ReadMissing(source.clone()).run(conn).await? {
-        let newest = added.get(&event.digest).copied().cloned();
-        if let Some(event_type) = newest.or(event.event_type) {
-            groups.entry(event_type).or_default().insert(event.digest);
-        }
-    }
-
-    let missing = groups.into_iter().collect();
-    let json = serde_json::json!(StoredTypes {
-        missing,
-        log_start_ms
-    })
-    .to_string();
-    let values = [&*json, source].map(Value::Text);
-    conn.execute(SAVE, &values).await.step(STEP).map(drop)
 }
 
 /// A source's missing events, sorted by what an operator has to do about them.
@@ -202,8 +140,8 @@ impl MissingEvents {
 
     /// Returns a function that says whether the event with a tenant and an id is a problem.
     pub fn open_keys(&self) -> impl Fn(&str, &str) -> bool {
-        let open = BTreeSet::from_iter(self.open().map(|event| &event.digest));
-        move |scope, event_id| open.contains(&digest(scope, event_id))
+        let open = BTreeSet::from_iter(self.open().map(|event| &event.key));
+        move |scope, event_id| open.contains(&(scope.to_owned(), event_id.to_owned()))
     }
 
     /// Says how to fill in the expected events.
@@ -284,7 +222,7 @@ mod tests {
     fn event(name: &str, is_new: bool, second: i64) -> UnarrivedEvent {
         let name = name.to_owned();
         UnarrivedEvent {
-            digest: String::new(),
+            key: Default::default(),
             listed_at: second * 1000,
             event_type: Some(MissingType { name, is_new }),
             has_expired: false,

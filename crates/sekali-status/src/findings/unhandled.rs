@@ -6,19 +6,22 @@
 
 use std::sync::Arc;
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
-use sekali_db::{Conn, Kind, Transaction, Value, from_row};
+use sekali_db::{Conn, Kind, NamedRow, Transaction, Value, from_row};
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use serde::{Deserialize, Serialize};
 
+use serde_json::json;
+
 use super::sent::{ReadSentOrQueued, SentEvent, date_by_notices};
+use crate::json_column;
 
 const STEP: &str = "look for events that were never handled";
 
-/// The values of the column `dismissed`. Older releases read only the first two.
+/// The values of the column `dismissed`.
 const OPEN: i64 = 0;
 const SETTLED_BY_HAND: i64 = 1;
 const EXPLAINED_BY_LOG: i64 = 2;
@@ -29,14 +32,14 @@ pub struct UnhandledObject {
     pub entity: EntityKey,
     /// What was lost.
     pub lost: LostEvents,
-    /// The entity's last event when the loss was found, or 0. Only older releases go by it.
+    /// The entity's last event when the loss was found, or 0. It counts only without `known`.
     after_seq: i64,
     /// From when it counts, in milliseconds UTC. Until then, the webhook may be on its way.
     pub(crate) found_at: i64,
 }
 
-/// The events that an object has lost. They are stored in the column `awaited`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// The events that an object has lost.
+#[derive(Clone, Debug, Default)]
 pub struct LostEvents {
     /// All of these have to arrive.
     pub awaited: Vec<AwaitedEvent>,
@@ -44,11 +47,9 @@ pub struct LostEvents {
     /// Such an event counts as arriving when it is replayed.
     pub ignored: Vec<i64>,
     /// The numbers of the events with an awaited type that it had when the loss was found. Any
-    /// other one counts as arriving. `None` if an older release found the loss.
-    #[serde(default)]
+    /// other one counts as arriving. `None` if they were not recorded.
     pub known: Option<Vec<i64>>,
     /// Whether the handler that the shop had before Sekali may have booked them.
-    #[serde(default)]
     pub may_be_booked: bool,
 }
 
@@ -61,13 +62,13 @@ enum LossState {
     Arrived,
 }
 
-/// One lost event.
+/// One lost event. The serialized names are stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedEvent {
     /// It has one of these types.
     pub types: Vec<String>,
     /// A digest of what it has changed, which tells it from a later loss of the same type.
-    /// It is 0 if an older release found it.
+    /// It is 0 if it was not recorded.
     pub digest: i64,
     /// Set if the provider's API shows the very event, so that an import can run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,27 +109,12 @@ impl LostEvents {
         self.awaited.iter().filter_map(|lost| lost.shown.as_ref())
     }
 
-    /// Writes an array of the awaited types, which is all that older releases read.
-    /// Its last element is the rest, as JSON.
-    fn to_column(&self) -> String {
-        let mut elements =
-            Vec::from_iter(self.awaited.iter().flat_map(|event| event.types.clone()));
-        elements.push(serde_json::json!(self).to_string());
-        serde_json::json!(elements).to_string()
-    }
-
-    fn parse(column: &str) -> Self {
-        let types: Vec<String> = serde_json::from_str(column).unwrap_or_default();
-        let whole = types
-            .last()
-            .and_then(|json| serde_json::from_str(json).ok());
-        whole.unwrap_or_else(|| Self {
-            awaited: vec![AwaitedEvent {
-                types,
-                digest: 0,
-                shown: None,
-            }],
-            ..Self::default()
+    fn from_row(row: &NamedRow<'_>) -> Result<Self, DbError> {
+        Ok(Self {
+            awaited: json_column::read(row, "awaited")?,
+            ignored: json_column::read(row, "ignored_seqs")?,
+            known: json_column::read(row, "known_seqs")?,
+            may_be_booked: row.get("may_be_booked")?,
         })
     }
 
@@ -222,12 +208,23 @@ static SAVE: Insert = Insert::new(
         ("entity_id", Kind::Key),
         ("after_seq", Kind::Int),
         ("awaited", Kind::Text),
+        ("ignored_seqs", Kind::Text),
+        ("known_seqs", Kind::Text),
+        ("may_be_booked", Kind::Int),
         ("found_at", Kind::Int),
         ("dismissed", Kind::Int),
     ],
     OnConflict::Update {
         key: "source, scope, entity_type, entity_id",
-        columns: &["after_seq", "awaited", "found_at", "dismissed"],
+        columns: &[
+            "after_seq",
+            "awaited",
+            "ignored_seqs",
+            "known_seqs",
+            "may_be_booked",
+            "found_at",
+            "dismissed",
+        ],
     },
 );
 
@@ -237,7 +234,7 @@ impl Transaction for SaveUnhandled {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const STORED: &str = "select awaited, found_at, dismissed from webhook_unhandled \
+        const STORED: &str = "select awaited, ignored_seqs, known_seqs, may_be_booked, found_at, dismissed from webhook_unhandled \
             where source = ? and scope = ? and entity_type = ? and entity_id = ?";
         let now_ms = conn.now_ms().await.step(STEP)?;
 
@@ -245,7 +242,7 @@ impl Transaction for SaveUnhandled {
         for finding in &self.findings {
             let key = columns(&finding.entity);
             let stored = conn.query_one(STORED, &key, |row| {
-                let lost = LostEvents::parse(&row.get::<String>("awaited")?);
+                let lost = LostEvents::from_row(row)?;
                 Ok((
                     lost,
                     row.get::<i64>("found_at")?,
@@ -272,13 +269,19 @@ impl Transaction for SaveUnhandled {
             } else {
                 OPEN
             };
-            let awaited = finding.lost.to_column();
-            let mut rows = ValueRows::with_capacity(8, 1);
+            let lost = &finding.lost;
+            let [awaited, ignored, known] =
+                [json!(lost.awaited), json!(lost.ignored), json!(lost.known)]
+                    .map(|json| json.to_string());
+            let mut rows = ValueRows::with_capacity(11, 1);
             rows.push_both(
                 key,
                 [
                     finding.after_seq.into(),
                     Value::Text(&awaited),
+                    Value::Text(&ignored),
+                    Value::Text(&known),
+                    i64::from(lost.may_be_booked).into(),
                     found_at.into(),
                     state.into(),
                 ],
@@ -329,7 +332,7 @@ async fn read_objects(
     source: &Arc<str>,
     state: i64,
 ) -> Result<Vec<UnhandledObject>> {
-    const OBJECTS: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled \
+    const OBJECTS: &str = "select scope, entity_type, entity_id, after_seq, awaited, ignored_seqs, known_seqs, may_be_booked, found_at from webhook_unhandled \
         where source = ? and dismissed = ? order by scope, entity_type, entity_id";
 
     conn.query(OBJECTS, &[Value::Text(source), state.into()], |row| {
@@ -340,7 +343,7 @@ async fn read_objects(
         Ok(UnhandledObject {
             entity,
             after_seq: row.get("after_seq")?,
-            lost: LostEvents::parse(&row.get::<String>("awaited")?),
+            lost: LostEvents::from_row(row)?,
             found_at: row.get("found_at")?,
         })
     })

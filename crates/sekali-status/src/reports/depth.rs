@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction};
-use sekali_engine::store::HELD_MESSAGE;
 use sekali_model::limits::NEVER_MS;
 use serde::Serialize;
 
@@ -70,7 +69,7 @@ const QUEUED_MESSAGES: &str = "select destination as subject, cast(sum(events) a
 /// It may rightly wait for days, until the source's first webhook.
 const SCHEDULED_MESSAGES: &str = "select destination as subject, count(*) as total, \
     min(case when status_reason in ('redriven', 'replayed') then next_attempt_at \
-    when error_message like '{held}%' then null else created_at end) as at_ms \
+    when status_reason = 'waiting_for_message' and held_for is not null then null else created_at end) as at_ms \
     from webhook_outbox \
     where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing') group by destination";
 
@@ -106,8 +105,7 @@ async fn depths(
     let (never, mut depths) = ([NEVER_MS.into()], BTreeMap::<String, QueueDepth>::new());
     let queued = queued.replace("{int}", conn.integer());
     let queued = conn.query(&queued, &[], counted).await;
-    let scheduled = scheduled.replace("{held}", HELD_MESSAGE);
-    let scheduled = conn.query(&scheduled, &never, counted).await;
+    let scheduled = conn.query(scheduled, &never, counted).await;
     let pending = queued.step(STEP)?.into_iter();
     for (id, len, oldest) in pending.chain(scheduled.step(STEP)?) {
         let depth = depths.entry(id).or_default();

@@ -3,7 +3,7 @@
 
 use sekali_db::NamedRow;
 use sekali_db::error::DbError;
-use sekali_engine::store::{details, markers};
+use sekali_engine::store::details;
 use sekali_model::facts::EventOrigin;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Detail, Reason, Status};
@@ -181,7 +181,9 @@ fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
         next_attempt_at: row
             .get::<Option<i64>>("next_attempt_at")?
             .filter(|at| *at < NEVER_MS),
-        origin: markers::origin(row.get("origin")?, signature_valid, &payload_hash),
+        origin: row
+            .get::<Option<EventOrigin>>("origin")?
+            .unwrap_or_default(),
         occurred_at_ms: occurred_at.map(|at| at.div_euclid(1_000_000)),
         result: EventResult::default(),
     })

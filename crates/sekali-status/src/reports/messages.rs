@@ -3,7 +3,6 @@
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_engine::store::details;
-use sekali_engine::store::markers::IS_RETRY_NOTE;
 use sekali_engine::store::outbox::message_id;
 use sekali_engine::store::scan::ids::prefix_upper_bound;
 use sekali_model::limits::NEVER_MS;
@@ -165,13 +164,11 @@ pub struct SendRow {
 pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<SendRow>, DbError> {
     // If a worker pulled a message and never reported back, its attempt is still `processing`.
     // Show it as expired.
-    let sends = format!(
-        "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
+    let sends = "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
         a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
         (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end as is_expired \
         from webhook_outbox o join webhook_outbox_attempts a on a.message_seq = o.seq \
-        where o.inbox_seq = ? and not {IS_RETRY_NOTE} order by a.id limit 200"
-    );
+        where o.inbox_seq = ? and a.kind is null order by a.id limit 200";
     let read = |row: &NamedRow<'_>| {
         let mut send = from_row!(row => SendRow {
             message_seq, attempt, started_at, duration_us, status, reason, http_status, message,
@@ -182,7 +179,7 @@ pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<
         }
         Ok(send)
     };
-    conn.query(&sends, &[seq.into()], read).await
+    conn.query(sends, &[seq.into()], read).await
 }
 
 /// Lists a destination's scheduled messages or its dead letters.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value, from_row};
-use sekali_engine::store::markers::IS_WEBHOOK;
 use serde::Serialize;
 
 /// The problem of a comparison that ran before the source's first webhook.
@@ -83,9 +82,7 @@ impl Transaction for ReadCompleteness {
 
 async fn has_webhook(conn: &mut Conn<'_>, source: &str) -> Result<bool> {
     // Newest first, because the oldest rows may be millions of imported keys.
-    let sql = format!(
-        "select seq from webhook_inbox where source = ? and {IS_WEBHOOK} order by seq desc limit 1"
-    );
-    let newest = conn.query_value::<i64>(&sql, &[Value::Text(source)]).await;
+    let sql = "select seq from webhook_inbox where source = ? and origin is null order by seq desc limit 1";
+    let newest = conn.query_value::<i64>(sql, &[Value::Text(source)]).await;
     Ok(newest.step(ReadCompleteness::STEP)?.is_some())
 }

@@ -8,7 +8,6 @@ use std::fmt;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::markers::IS_RETRY_NOTE;
 use serde::{Deserialize, Serialize};
 
 use super::{ResultKind, events_by_seq};
@@ -243,7 +242,7 @@ impl ActionAttempts<'_> {
             ),
         };
         let is_note = match self.subject {
-            OutcomeRows::Messages => IS_RETRY_NOTE,
+            OutcomeRows::Messages => "a.kind is not null",
             OutcomeRows::Events | OutcomeRows::Results | OutcomeRows::NewMessages(_) => {
                 "a.attempt = 0"
             }

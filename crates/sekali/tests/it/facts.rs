@@ -1,5 +1,4 @@
-//! Each fact about an event has a column, and still the marker that 0.1.1 reads.
-//! Either of them is enough.
+//! Each fact about an event has a column.
 
 use sekali_engine::store::Redrive;
 use sekali_model::event::Delivery;
@@ -18,32 +17,6 @@ use crate::outbox::{FakePublisher, accept_all, delivering_source, destination, r
 use crate::support::{Rig, docs, sources, titled, update};
 
 const FACTS: &str = "select origin, allowed_effects, key_form from webhook_inbox order by seq";
-const MARKED_HEADERS: &str =
-    r#"{":effects":"rows",":key":"scoped","content-type":"application/json"}"#;
-
-/// What is left of a fact when a test reads it.
-#[derive(Clone, Copy, Debug)]
-enum Stored {
-    /// As this version writes it.
-    Both,
-    /// As 0.1.1 writes it.
-    Marker,
-    /// Shows that the column is read.
-    Column,
-}
-
-impl Stored {
-    const ALL: [Self; 3] = [Self::Both, Self::Marker, Self::Column];
-
-    /// Removes the column's value or the marker.
-    async fn leave(self, rig: &Rig, without_column: &str, without_marker: &str) {
-        match self {
-            Self::Both => {}
-            Self::Marker => rig.script(without_column).await.unwrap(),
-            Self::Column => rig.script(without_marker).await.unwrap(),
-        }
-    }
-}
 
 /// Builds a reconciled event that may only write rows.
 fn marked(rig: &Rig, body: String) -> Delivery {
@@ -52,7 +25,6 @@ fn marked(rig: &Rig, body: String) -> Delivery {
     delivery.event.allowed_effects = AllowedEffects::Rows;
     delivery.event.key_form = IdempotencyKeyForm::Scoped;
     delivery.event.replay_key = None;
-    delivery.event.headers = MARKED_HEADERS.to_owned();
     delivery
 }
 
@@ -92,7 +64,6 @@ async fn only_an_unusual_event_fills_the_columns() {
     assert_eq!(rig.column(FACTS).await, expected);
     for id in ["b", "d"] {
         let story = rig.story(id).await;
-        assert_eq!(story.headers.as_deref(), Some(MARKED_HEADERS));
         assert_eq!(story.event.signature_valid, Some(false));
         assert_eq!(story.event.origin, EventOrigin::Reconciled);
     }
@@ -111,128 +82,94 @@ async fn only_an_unusual_event_fills_the_columns() {
 
 #[tokio::test]
 async fn another_body_is_a_duplicate_of_a_reconciled_event_or_an_imported_key() {
-    for stored in Stored::ALL {
-        let rig = Rig::start(&docs("")).await;
-        let listed = marked(&rig, titled("listed", "d", 1, "from the log"));
-        rig.engine.admission().submit(listed).await.unwrap();
-        let mut key = ImportedKey::default();
-        key.event_id = "old".to_owned();
-        let import = ImportKeys::new("docs", vec![key]);
-        rig.engine.store().write(import).await.unwrap();
-        rig.drain().await;
-        let both =
-            "select origin, signature_valid, length(payload_hash) from webhook_inbox order by seq";
-        assert_eq!(rig.column(both).await, "reconciled 0 32 imported 0 0");
-        stored
-            .leave(
-                &rig,
-                "update webhook_inbox set origin = null",
-                "update webhook_inbox set signature_valid = 1",
-            )
-            .await;
-        for id in ["listed", "old"] {
-            let outcome = rig.send("docs", titled(id, "d", 1, "delivered")).await;
-            assert_eq!(outcome, Outcome::Duplicate, "{id} with {stored:?}");
-        }
-        let decisions = rig.column("select decision from webhook_variants").await;
-        assert_eq!(decisions, "reconciled", "{stored:?}");
+    let rig = Rig::start(&docs("")).await;
+    let listed = marked(&rig, titled("listed", "d", 1, "from the log"));
+    rig.engine.admission().submit(listed).await.unwrap();
+    let mut key = ImportedKey::default();
+    key.event_id = "old".to_owned();
+    let import = ImportKeys::new("docs", vec![key]);
+    rig.engine.store().write(import).await.unwrap();
+    rig.drain().await;
+    let both =
+        "select origin, signature_valid, length(payload_hash) from webhook_inbox order by seq";
+    assert_eq!(rig.column(both).await, "reconciled 0 32 imported 0 0");
+    for id in ["listed", "old"] {
+        let outcome = rig.send("docs", titled(id, "d", 1, "delivered")).await;
+        assert_eq!(outcome, Outcome::Duplicate, "{id}");
     }
+    let decisions = rig.column("select decision from webhook_variants").await;
+    assert_eq!(decisions, "reconciled");
 }
 
 #[tokio::test]
 async fn an_event_that_may_only_write_rows_never_sends_a_message() {
-    for stored in Stored::ALL {
-        let (text, publisher) = (delivering_source(""), FakePublisher::new(accept_all));
-        let rig = rig(&text, vec![destination("there", publisher.clone())]).await;
-        let body = update("listed", "d", 1);
-        rig.engine
-            .admission()
-            .submit(marked(&rig, body))
-            .await
-            .unwrap();
-        let seq = rig.settled("listed", "processed").await.seq;
-        // A payload cannot be updated.
-        let without_marker = "create table kept as select seq, body from webhook_payloads; delete from webhook_payloads; \
-            insert into webhook_payloads (seq, headers, body) select seq, '{}', body from kept";
-        stored
-            .leave(
-                &rig,
-                "update webhook_inbox set allowed_effects = null",
-                without_marker,
-            )
-            .await;
+    let (text, publisher) = (delivering_source(""), FakePublisher::new(accept_all));
+    let rig = rig(&text, vec![destination("there", publisher.clone())]).await;
+    let body = update("listed", "d", 1);
+    rig.engine
+        .admission()
+        .submit(marked(&rig, body))
+        .await
+        .unwrap();
+    let seq = rig.settled("listed", "processed").await.seq;
 
-        rig.script("delete from docs").await.unwrap();
-        let all = Sources::new(sources(&text)).unwrap();
-        let rebuild = Rebuild::new(rig.engine.store(), &all, "docs", "docs").await;
-        rebuild.unwrap().pass(None, |_| {}).await.unwrap();
-        assert_eq!(
-            rig.column("select event from docs").await,
-            "listed",
-            "{stored:?}"
-        );
+    rig.script("delete from docs").await.unwrap();
+    let all = Sources::new(sources(&text)).unwrap();
+    let rebuild = Rebuild::new(rig.engine.store(), &all, "docs", "docs").await;
+    rebuild.unwrap().pass(None, |_| {}).await.unwrap();
+    assert_eq!(rig.column("select event from docs").await, "listed");
 
-        // A replay reads the event back from the database, and would send its message again.
-        let replay = Redrive {
-            seqs: vec![seq],
-            force: true,
-            note: None,
-        };
-        rig.engine.store().write(replay).await.unwrap();
-        rig.engine.wake();
-        sent(&rig).await;
+    // A replay reads the event back from the database, and would send its message again.
+    let replay = Redrive {
+        seqs: vec![seq],
+        force: true,
+        note: None,
+    };
+    rig.engine.store().write(replay).await.unwrap();
+    rig.engine.wake();
+    sent(&rig).await;
 
-        rig.accept("docs", update("delivered", "d", 2)).await;
-        sent(&rig).await;
-        let ids: Vec<String> = publisher
-            .taken()
-            .into_iter()
-            .map(|message| message.event_id)
-            .collect();
-        assert_eq!(ids, ["delivered"], "{stored:?}");
-    }
+    rig.accept("docs", update("delivered", "d", 2)).await;
+    sent(&rig).await;
+    let ids: Vec<String> = publisher
+        .taken()
+        .into_iter()
+        .map(|message| message.event_id)
+        .collect();
+    assert_eq!(ids, ["delivered"]);
 }
 
 #[tokio::test]
 async fn the_note_of_a_retry_is_no_attempt_to_send() {
     const NOTES: &str =
         "select kind, attempt from webhook_outbox_attempts where status = 'received'";
-    for stored in Stored::ALL {
-        let publisher = FakePublisher::new(|_: &Message| Answer::not_now("not today"));
-        let rig = rig(
-            &delivering_source(""),
-            vec![destination("there", publisher)],
-        )
-        .await;
-        let (store, seq) = (
-            rig.engine.store(),
-            rig.accept("docs", update("e", "d", 1)).await,
-        );
-        sent(&rig).await;
-        let mut receipt = RetryReceipt::new(Some("there".to_owned()), rig.clock.now_ms());
-        let seqs = vec![rig.story("e").await.messages[0].seq];
-        let retry = RetryMessages::new(seqs, &format!("{} for Ada's order", receipt.label()));
-        assert_eq!(store.write(retry).await.unwrap(), 1);
-        receipt.count = 1;
-        sent(&rig).await;
-        assert_eq!(rig.column(NOTES).await, "retry_note 0");
-        stored
-            .leave(
-                &rig,
-                "update webhook_outbox_attempts set kind = null",
-                "update webhook_outbox_attempts set attempt = 9 where attempt = 0",
-            )
-            .await;
-        let sends = rig.story("e").await.sends;
-        let attempts: Vec<i64> = sends.iter().map(|send| send.attempt).collect();
-        assert_eq!(attempts, [1, 2, 3, 1, 2, 3], "{stored:?}");
-        let outcome = store.read(receipt).await.unwrap();
-        assert_eq!((outcome.failed, outcome.unknown), (1, 0), "{stored:?}");
+    let publisher = FakePublisher::new(|_: &Message| Answer::not_now("not today"));
+    let rig = rig(
+        &delivering_source(""),
+        vec![destination("there", publisher)],
+    )
+    .await;
+    let (store, seq) = (
+        rig.engine.store(),
+        rig.accept("docs", update("e", "d", 1)).await,
+    );
+    sent(&rig).await;
+    let mut receipt = RetryReceipt::new(Some("there".to_owned()), rig.clock.now_ms());
+    let seqs = vec![rig.story("e").await.messages[0].seq];
+    let retry = RetryMessages::new(seqs, &format!("{} for Ada's order", receipt.label()));
+    assert_eq!(store.write(retry).await.unwrap(), 1);
+    receipt.count = 1;
+    sent(&rig).await;
+    assert_eq!(rig.column(NOTES).await, "retry_note 0");
+    let sends = rig.story("e").await.sends;
+    let attempts: Vec<i64> = sends.iter().map(|send| send.attempt).collect();
+    assert_eq!(attempts, [1, 2, 3, 1, 2, 3]);
+    let outcome = store.read(receipt).await.unwrap();
+    assert_eq!((outcome.failed, outcome.unknown), (1, 0));
 
-        store.write(Erase { seq }).await.unwrap();
-        let texts = "select count(message), count(*) from webhook_outbox_attempts";
-        assert_eq!(rig.column(texts).await, "0 7");
-        prune_all(&rig).await;
-        assert_eq!(rig.column(texts).await, "0 0");
-    }
+    store.write(Erase { seq }).await.unwrap();
+    let texts = "select count(message), count(*) from webhook_outbox_attempts";
+    assert_eq!(rig.column(texts).await, "0 7");
+    prune_all(&rig).await;
+    assert_eq!(rig.column(texts).await, "0 0");
 }

@@ -20,7 +20,7 @@ pub(super) async fn claim_by_a_dead_worker(rig: &Rig) {
     .await;
     let until = START_MS + 30_000;
     let sql = format!(
-        "update webhook_inbox set processing_status = 'processing', lease_token = 'dead', attempts = 1, \
+        "update webhook_inbox set processing_status = 'processing', lease_holder = 'dead', attempts = 1, \
          status_reason = null, lease_until = {until}, next_attempt_at = {until} where event_id = 'e'"
     );
     rig.script(&sql).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
     // Simulates another worker taking over the event's chunk.
     let steals = format!(
         "create trigger steals after insert on docs when new.entity = 'stolen' begin \
-         update webhook_inbox set processing_status = 'processing', lease_token = 'other', attempts = 1, \
+         update webhook_inbox set processing_status = 'processing', lease_holder = 'other', attempts = 1, \
          lease_until = {until}, next_attempt_at = {until} where event_id = new.event; end"
     );
     rig.script(&steals).await.unwrap();

@@ -164,7 +164,7 @@ async fn an_idle_node_polls_less_and_less_and_still_takes_over_an_expired_lease(
     };
     let rig = Rig::with(sources(&docs("")), only_receives).await;
     rig.accept("docs", update("e", "d", 1)).await;
-    rig.script("update webhook_parcels set lease_token = 'gone', lease_until = 99999999999999")
+    rig.script("update webhook_parcels set lease_holder = 'gone', lease_until = 99999999999999")
         .await
         .unwrap();
 

@@ -22,7 +22,7 @@ use crate::apply::worker::fail::{NextState, age, retry_or_give_up};
 use crate::apply::worker::filtering::WorkerTurn;
 use crate::store::IsStored;
 use crate::store::readmit::as_delivery;
-use crate::store::{Admit, Leases, StallMessage};
+use crate::store::{Admit, Leases, stall_message};
 
 /// How many objects one claim reads at once.
 const READS_AT_ONCE: usize = 4;
@@ -222,7 +222,10 @@ impl Worker {
                 next_attempt_in: Some((age(notice, now_ms) / 4).clamp(MIN_PAUSE, MAX_PAUSE)),
                 refunds_attempt: true,
             };
-            (StallMessage::Provider(cause).to_string(), next)
+            (
+                stall_message(&format!("the object cannot be fetched: {cause}")),
+                next,
+            )
         };
 
         let (message, next) = match outcome {

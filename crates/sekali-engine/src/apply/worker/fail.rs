@@ -30,7 +30,7 @@ use crate::apply::schema_checks::{HoldCause, HoldDecision};
 use crate::queue::claims::lock_leases;
 use crate::store::row_keys::RowKeyEntry;
 use crate::store::{
-    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, StallMessage, StatusUpdate,
+    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, StatusUpdate, stall_message,
 };
 
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
@@ -143,15 +143,9 @@ impl Worker {
                 .clamp(MIN_ROW_HOLD, MAX_ROW_HOLD)
                 .mul_f64(0.5 + fastrand::f64() / 2.0),
         };
-        let (detail, message) = match hold.cause {
-            HoldCause::TableMismatch => (
-                Detail::WaitingForTable,
-                StallMessage::Database(&hold.description),
-            ),
-            HoldCause::TableLock | HoldCause::RowLock => (
-                Detail::WaitingForLock,
-                StallMessage::Lock(&hold.description),
-            ),
+        let detail = match hold.cause {
+            HoldCause::TableMismatch => Detail::WaitingForTable,
+            HoldCause::TableLock | HoldCause::RowLock => Detail::WaitingForLock,
         };
         let next = NextState {
             status: Status::Received,
@@ -161,7 +155,7 @@ impl Worker {
             refunds_attempt: true,
         };
 
-        let message = message.to_string();
+        let message = stall_message(&hold.description);
         let record = self.failure_record(event, leases, &message, took, next);
         self.record(
             &[(event, FailedAttempt { row_keys, ..record }, took)],

@@ -43,7 +43,7 @@ macro_rules! table {
                     ("bytes", Kind::Int),
                     ("received_at", Kind::Int),
                     ("lease_until", Kind::Int),
-                    ("lease_token", Kind::Key),
+                    ("lease_holder", Kind::Key),
                 ],
                 OnConflict::Fail,
             )
@@ -61,7 +61,7 @@ macro_rules! table {
             .taking("id", 3, $index),
             lease: Update::new(
                 $table,
-                "lease_until = {1}, lease_token = {2}",
+                "lease_until = {1}, lease_holder = {2}",
                 "id = {0}",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
@@ -75,8 +75,8 @@ macro_rules! table {
             // token.
             shrink_leased: Update::new(
                 $table,
-                "seqs = {2}, events = {3}, lease_until = {4}, lease_token = {5}",
-                "id = {0} and lease_token = {1}",
+                "seqs = {2}, events = {3}, lease_until = {4}, lease_holder = {5}",
+                "id = {0} and lease_holder = {1}",
                 &[
                     Kind::Int,
                     Kind::Key,
@@ -88,21 +88,21 @@ macro_rules! table {
             ),
             delete_leased: Delete::new(
                 $table,
-                "id = {0} and lease_token = {1}",
+                "id = {0} and lease_holder = {1}",
                 &[Kind::Int, Kind::Key],
             )
             .by_primary_key(),
             renew: Update::new(
                 $table,
                 "lease_until = {2}",
-                "id = {0} and lease_token = {1}",
+                "id = {0} and lease_holder = {1}",
                 &[Kind::Int, Kind::Key, Kind::Int],
             ),
             delete_locked: Delete::new($table, "id = {0}", &[Kind::Int]).by_primary_key(),
             expire: concat!(
                 "update ",
                 $table,
-                " set lease_until = ? where lease_token is not null and lease_until > ?"
+                " set lease_until = ? where lease_holder is not null and lease_until > ?"
             ),
             bounds: Select::new(
                 "min(id) as first_id, max(id) as last_id",

@@ -10,8 +10,7 @@
 
 use sekali_db::{Kind, Value};
 use sekali_model::event::Delivery;
-
-use crate::store::markers;
+use sekali_model::facts::EventOrigin;
 
 /// Expands to the columns, either `plain` or `with_facts`, in one of three forms:
 ///
@@ -89,6 +88,11 @@ pub(super) fn plain_values<'r>(
 ) -> [Value<'r>; PLAIN_LEN] {
     let event = &delivery.event;
     let provenance = &event.provenance;
+    // A forgery never enters the inbox, so 0 means that the event came without a request.
+    let signature_valid = match event.origin {
+        EventOrigin::Webhook => event.is_signed.then_some(1),
+        _ => Some(0),
+    };
     [
         Value::Text(&delivery.source.id),
         Value::Text(&event.scope),
@@ -107,7 +111,7 @@ pub(super) fn plain_values<'r>(
         Value::Bytes(&event.payload_hash),
         Value::Bytes(fingerprint),
         event.replay_key.as_ref().map(|key| &key[..]).into(),
-        markers::signature_valid(event).map(i64::from).into(),
+        signature_valid.into(),
         delivery.received_at.into(),
     ]
 }

@@ -31,7 +31,6 @@ use super::columns::{event_columns, has_facts, shared_len, shared_values};
 use super::key::event_key;
 use super::request_lease::{is_synchronous, request_lease_ms, request_token};
 use crate::store::erasures::mask_sql;
-use crate::store::markers::{self, is_webhook};
 use crate::store::payloads;
 
 mod mysql;
@@ -115,7 +114,7 @@ macro_rules! admit {
         ]),
         concat!("new as (
             insert into webhook_inbox (", event_columns!($columns, names), "traceparent, http_status, processing_status, attempts,
-                lease_until, next_attempt_at, lease_token)
+                lease_until, next_attempt_at, lease_holder)
             select ", event_columns!($columns, names), "traceparent, if_new,
                 case when lease_ms is null then 'received' else 'processing' end, (lease_ms is not null)::int,
                 lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint),
@@ -139,24 +138,24 @@ macro_rules! admit {
             left join lateral (
                 select i.seq from webhook_inbox i
                 where new.seq is null and v.lease_ms is null and i.source = v.source and i.scope = v.scope and i.event_id = v.event_id
-                    and i.payload_hash = v.payload_hash and ", is_webhook!(), " offset 0) known on true),
+                    and i.payload_hash = v.payload_hash and i.origin is null offset 0) known on true),
         payloads as (
             insert into webhook_payloads (seq, headers, body, encoding, raw_bytes)
             select seq, headers, body, encoding, raw_bytes from met where is_new),
         parcels as (
-            insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_token)
+            insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_holder)
             select source, string_agg(seq::text, ',' order by place), count(*), sum(bytes), min(received_at),
                 min(worker_ms) + coalesce(min(now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(worker_token)
             from (select source, seq, place, coalesce(raw_bytes, length(body)) as bytes, received_at, worker_ms, now_ms, worker_token
                 from met where is_new and lease_ms is null offset 0) due group by source
-            returning id, lease_token),
+            returning id, lease_holder),
         deliveries as (
             insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash,
                 signature_valid, remote_address, duration_us)
             select received_at, source, seq, case when is_new then 'accepted' else 'duplicate' end,
                 case when is_new then if_new else if_known end, payload_hash, signature_valid, remote_address, duration_us
             from met where seq is not null)
-        select (select id from parcels where lease_token is not null) as leased_chunk, place, is_new, seq
+        select (select id from parcels where lease_holder is not null) as leased_chunk, place, is_new, seq
         from met where seq is not null"),
     ) };
 }
@@ -195,13 +194,13 @@ impl Transaction for FastAdmit {
         let encoded: Vec<_> = eligible
             .iter()
             .map(|entry| &batch[entry.index].event)
-            .map(|event| (event.fingerprint.to_bytes(), markers::headers(event)))
+            .map(|event| event.fingerprint.to_bytes())
             .collect();
         let width = shared_len(with_facts) + EXTRA_LEN + PAYLOAD_LEN;
         let mut rows = ValueRows::with_capacity(width, eligible.len());
-        for (entry, (fingerprint, headers)) in eligible.iter().zip(&encoded) {
+        for (entry, fingerprint) in eligible.iter().zip(&encoded) {
             let delivery = &batch[entry.index];
-            let extra = extra_values(delivery, headers, *entry, worker_lease, test_time_ms);
+            let extra = extra_values(delivery, *entry, worker_lease, test_time_ms);
             rows.push_values(
                 shared_values(delivery, fingerprint, with_facts)
                     .chain(extra)
@@ -303,7 +302,6 @@ impl FastAdmit {
 /// Returns the values for the columns of `v` from `traceparent` to `worker_token`.
 fn extra_values<'r>(
     delivery: &'r Delivery,
-    headers: &'r str,
     entry: EligibleDelivery,
     worker_lease: Option<&'r WorkerLease>,
     test_time_ms: Option<i64>,
@@ -313,7 +311,7 @@ fn extra_values<'r>(
     let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
     [
         delivery.event.traceparent.as_deref().into(),
-        Value::Text(headers),
+        Value::Text(&delivery.event.headers),
         delivery.former_id().into(),
         delivery.remote_address.as_deref().into(),
         duration_us.into(),

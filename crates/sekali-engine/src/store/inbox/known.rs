@@ -24,7 +24,6 @@ use sekali_model::reason::{Outcome, Reason, Status};
 use super::key::EventKey;
 use super::request_lease::request_token;
 use crate::store::answers::read_answer;
-use crate::store::markers;
 use crate::store::payloads::StoredBody;
 use crate::store::redrive::read_state;
 use crate::store::variants::store_variant;
@@ -231,7 +230,7 @@ async fn admit_duplicate(
 }
 
 const LEASE_FOR_RETRY: &str = "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, lease_until = ?, \
-    next_attempt_at = ?, lease_token = ? where seq = ? and processing_status = ? and next_attempt_at = ?";
+    next_attempt_at = ?, lease_holder = ? where seq = ? and processing_status = ? and next_attempt_at = ?";
 
 /// Leases an event to a synchronous request.
 /// Returns `None` if its status or due time has changed since `state` was read.
@@ -358,7 +357,7 @@ pub(super) async fn is_same_content(
 }
 
 static BY_ID: Select = Select::new(
-    "payload_hash, signature_valid, seq, event_type, occurred_at, origin, fingerprint, processing_status, status_reason, next_attempt_at, response",
+    "payload_hash, seq, event_type, occurred_at, origin, fingerprint, processing_status, status_reason, next_attempt_at, response",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -380,16 +379,13 @@ pub(super) async fn find_known<'d>(
     let found = conn
         .select_all(&BY_ID, &rows, |index, row| {
             let payload_hash: Option<Vec<u8>> = row.get("payload_hash")?;
-            let signature_valid = row.get("signature_valid")?;
             let known = ExistingEvent {
                 seq: row.get("seq")?,
                 event_type: row.get("event_type")?,
                 occurred_at_ns: row.get("occurred_at")?,
-                origin: markers::origin(
-                    row.get("origin")?,
-                    signature_valid,
-                    payload_hash.as_deref().unwrap_or_default(),
-                ),
+                origin: row
+                    .get::<Option<EventOrigin>>("origin")?
+                    .unwrap_or_default(),
                 payload_hash,
                 fingerprint: row.get("fingerprint")?,
                 state: Some(ExistingState {

@@ -125,14 +125,13 @@ pub(crate) fn as_delivery(
 
 /// Reads how an event entered the inbox. Returns `None` unless it is a dead letter.
 pub(crate) async fn origin_if_dead(conn: &mut Conn<'_>, seq: i64) -> Result<Option<EventOrigin>> {
-    const ORIGIN: &str = "select origin, signature_valid, payload_hash from webhook_inbox where seq = ? and processing_status = 'dead_letter'";
+    const ORIGIN: &str =
+        "select origin from webhook_inbox where seq = ? and processing_status = 'dead_letter'";
     let values = [seq.into()];
     let origin = conn.query_one(ORIGIN, &values, |row| {
-        Ok(crate::store::markers::origin(
-            row.get("origin")?,
-            row.get("signature_valid")?,
-            &row.get::<Vec<u8>>("payload_hash")?,
-        ))
+        Ok(row
+            .get::<Option<EventOrigin>>("origin")?
+            .unwrap_or_default())
     });
     origin.await.step(STEP)
 }

@@ -28,7 +28,7 @@ static MESSAGES_OF_EVENT: Select = Select::new(
 static LEASED_CHUNKS: Select = Select::new(
     "seqs",
     "webhook_outbox_parcels",
-    "destination = {0} and lease_token is not null",
+    "destination = {0} and lease_holder is not null",
     &[Kind::Key],
 );
 

@@ -74,8 +74,8 @@ impl SettledMessage {
 static SAVE_STATE: Update = Update::new(
     "webhook_outbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, http_status = {5}, processed_at = {6}, \
-     next_attempt_at = {7}, attempts = {8}, lease_until = null, lease_token = null",
-    "seq = {0} and ((lease_token = {1} and processing_status = 'processing') \
+     next_attempt_at = {7}, attempts = {8}, lease_until = null, lease_holder = null",
+    "seq = {0} and ((lease_holder = {1} and processing_status = 'processing') \
      or ({1} is null and processing_status = 'received' and next_attempt_at is null))",
     &[
         Kind::Int,

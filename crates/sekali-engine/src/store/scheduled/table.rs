@@ -55,28 +55,28 @@ macro_rules! table {
             lease_locked: Update::new(
                 $table,
                 "processing_status = 'processing', attempts = attempts + 1, lease_until = {1}, next_attempt_at = {1}, \
-                 lease_token = {2}",
+                 lease_holder = {2}",
                 "seq = {0}",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
             lease_from_chunk: Update::new(
                 $table,
                 "processing_status = 'processing', attempts = attempts + 1, lease_until = {1}, next_attempt_at = {1}, \
-                 lease_token = {2}",
+                 lease_holder = {2}",
                 "seq = {0} and processing_status = 'received' and next_attempt_at is null",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
             release: Update::new(
                 $table,
                 "processing_status = 'received', next_attempt_at = {1}, attempts = attempts - 1, lease_until = null, \
-                 lease_token = null",
-                "seq = {0} and lease_token = {2} and processing_status = 'processing'",
+                 lease_holder = null",
+                "seq = {0} and lease_holder = {2} and processing_status = 'processing'",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
             renew: Update::new(
                 $table,
                 "lease_until = {1}, next_attempt_at = {1}",
-                "seq = {0} and lease_token = {2} and processing_status = 'processing'",
+                "seq = {0} and lease_holder = {2} and processing_status = 'processing'",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
             // Only a row that is `processing` has a lease.

@@ -8,7 +8,6 @@ use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::Admit;
 use sekali_engine::store::erasures::ErasureKey;
-use sekali_engine::store::markers::{self, IS_WEBHOOK};
 use sekali_model::event::{Delivery, EntityKey, Receipt, webhook_id};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
@@ -36,7 +35,7 @@ pub(crate) struct FindStatuses {
 }
 
 static STATUS: Select = Select::new(
-    "processing_status, origin, signature_valid, payload_hash",
+    "processing_status, origin",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -72,11 +71,9 @@ impl Transaction for FindStatuses {
         let found = conn
             .select_all(&STATUS, &rows, |index, row| {
                 let status: Option<Status> = row.get("processing_status")?;
-                let origin = markers::origin(
-                    row.get("origin")?,
-                    row.get("signature_valid")?,
-                    &row.get::<Vec<u8>>("payload_hash")?,
-                );
+                let origin = row
+                    .get::<Option<EventOrigin>>("origin")?
+                    .unwrap_or_default();
                 Ok((index, status.map(|status| InboxMatch { status, origin })))
             })
             .await
@@ -109,12 +106,10 @@ impl Transaction for FindFirstOfType {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
-        let first = format!(
-            "select received_at from webhook_inbox where source = ? and event_type = ? and allowed_effects is null \
-             and (origin = 'api' or {IS_WEBHOOK}) order by seq limit 1"
-        );
+        let first = "select received_at from webhook_inbox where source = ? and event_type = ? and allowed_effects is null \
+             and (origin = 'api' or origin is null) order by seq limit 1";
         let values = [&*self.source, &self.event_type].map(Value::Text);
-        conn.query_value(&first, &values).await.step(STEP)
+        conn.query_value(first, &values).await.step(STEP)
     }
 }
 
@@ -135,7 +130,7 @@ impl Transaction for FindOldest {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
-        let delivered = format!("from webhook_inbox where source = ? and {IS_WEBHOOK}");
+        let delivered = "from webhook_inbox where source = ? and origin is null";
         let values = [Value::Text(&self.source), self.since_ms.into()];
         let older = format!("select received_at {delivered} and received_at < ? limit 1");
         if let Some(at) = conn.query_value::<i64>(&older, &values).await.step(STEP)? {
@@ -177,12 +172,10 @@ impl Transaction for ListTenants {
         // One step through the unique key for each tenant, instead of a scan of all events.
         const NEXT: &str =
             "select scope from webhook_inbox where source = ? and scope > ? order by scope limit 1";
-        let own = format!(
-            "select scope from webhook_inbox where source = ? and scope = '' and event_type <> 'unknown' and ({IS_WEBHOOK} or origin = 'api') limit 1"
-        );
+        let own = "select scope from webhook_inbox where source = ? and scope = '' and event_type <> 'unknown' and (origin is null or origin = 'api') limit 1";
         let source = Value::Text(&self.0);
         let mut tenants = Vec::from_iter(
-            conn.query_value::<String>(&own, &[source])
+            conn.query_value::<String>(own, &[source])
                 .await
                 .step(STEP)?,
         );

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Update, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_status::findings::missing::{MissingType, save_types};
+use sekali_status::findings::missing::MissingType;
 
 use super::KeyInSource;
 
@@ -39,6 +39,14 @@ static MISSING: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
+/// An event keeps its type if a later comparison cannot read that.
+static SET_TYPE: Update = Update::new(
+    "webhook_missing",
+    "event_type = {3}, is_new_type = {4}",
+    "source = {0} and scope = {1} and event_id = {2}",
+    &[Kind::Key, Kind::Key, Kind::Key, Kind::Key, Kind::Int],
+);
+
 impl Transaction for SaveMissing {
     type Output = ();
     const STEP: &'static str = STEP;
@@ -49,7 +57,7 @@ impl Transaction for SaveMissing {
         const ARRIVED: &str = "delete from webhook_missing where source = ? and listed_at < ? \
             and (select i.seq from webhook_inbox i where i.source = webhook_missing.source \
             and i.scope = webhook_missing.scope and i.event_id = webhook_missing.event_id) is not null";
-        const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
+        const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, log_start_at = ?, problem = case when ? = 1 then problem end where source = ?";
         let source = Value::Text(&self.source);
 
         // Without a window, the range is empty.
@@ -74,28 +82,31 @@ impl Transaction for SaveMissing {
 
         for events in self.events.chunks(500) {
             let mut rows = ValueRows::with_capacity(4, events.len());
-            for (key, at, _) in events {
-                rows.push([
-                    source,
-                    Value::Text(&key.scope),
-                    Value::Text(&key.event_id),
-                    (*at).into(),
-                ]);
+            let mut types = ValueRows::with_capacity(5, events.len());
+            for (key, at, event_type) in events {
+                let key = [source, Value::Text(&key.scope), Value::Text(&key.event_id)];
+                rows.push_both(key, [(*at).into()]);
+                if let Some(MissingType { name, is_new }) = event_type {
+                    types.push_both(key, [Value::Text(name), i64::from(*is_new).into()]);
+                }
             }
-            conn.change(BulkWrite::insert(&MISSING, rows))
-                .await
-                .step(STEP)?;
+            for write in [
+                BulkWrite::insert(&MISSING, rows),
+                BulkWrite::update(&SET_TYPE, types),
+            ] {
+                conn.change(write).await.step(STEP)?;
+            }
         }
-
-        let typed = self.events.iter().filter_map(|(key, _, event_type)| {
-            Some((&*key.scope, &*key.event_id, event_type.as_ref()?))
-        });
-        save_types(conn, &self.source, self.log_start_ms, typed).await?;
 
         let now_ms = conn.now_ms().await.step(STEP)?;
         conn.execute(
             COMPARED,
-            &[now_ms.into(), i64::from(self.has_schedule).into(), source],
+            &[
+                now_ms.into(),
+                self.log_start_ms.into(),
+                i64::from(self.has_schedule).into(),
+                source,
+            ],
         )
         .await
         .step(STEP)

@@ -101,7 +101,7 @@ fn content_is_compared_while_the_first_is_in_progress() {
         hook("e", order("o-1", 1, "paid")).send(&server).says(),
         "202 accepted"
     );
-    server.edit("update webhook_inbox set processing_status = 'processing', lease_token = 'x', lease_until = 1 << 60, next_attempt_at = 1 << 60");
+    server.edit("update webhook_inbox set processing_status = 'processing', lease_holder = 'x', lease_until = 1 << 60, next_attempt_at = 1 << 60");
     assert_eq!(
         hook("e", order("o-1", 1, "paid")).send(&server).says(),
         "200 duplicate"

@@ -1,4 +1,4 @@
-//! A bulk redrive skips a dead letter of 0.1.1 that a later event overtook while it waited for a
+//! A bulk redrive skips a dead letter that a later event overtook while it waited for a
 //! row.
 
 use sekali_model::limits::NEVER_MS;
@@ -58,11 +58,10 @@ pub(crate) fn overtake(server: &Server, query: impl Fn(&str) -> String) {
     eventually("the later event has won", || {
         count("processing_status in ('ignored_out_of_order', 'dead_letter')") == "2"
     });
-    // This is what 0.1.1 leaves instead.
+    // This is what the migration leaves instead.
     query(&format!(
         "update webhook_inbox set processing_status = 'dead_letter', status_reason = 'constraint', next_attempt_at = {NEVER_MS}, \
-         error_message = 'a later event of the same entity was applied while this one waited for a row; a redrive would overwrite its values' \
-         where event_id = 'first'"
+         overtaken_at = processed_at where event_id = 'first'"
     ));
 }
 

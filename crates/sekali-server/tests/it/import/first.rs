@@ -19,7 +19,7 @@ on_each_server! {
     two_nodes_import_once_and_release_every_message: rule;
 }
 
-const HELD: &str = "webhook_outbox where error_message like 'held until%'";
+const HELD: &str = "webhook_outbox where held_for is not null and status_reason = 'waiting_for_message' and processing_status = 'received'";
 
 /// A mirror of Stripe's subscriptions, with an application that accepts everything.
 struct Mirrored<'s> {

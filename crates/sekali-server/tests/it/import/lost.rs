@@ -263,12 +263,12 @@ fn a_ledger_may_await_another_object_than_the_rows() {
 }
 
 #[test]
-fn a_problem_that_an_older_release_has_stored_ends_with_its_event() {
+fn a_problem_without_known_events_ends_with_its_event() {
     let store = TestStore::sqlite();
     let shop = start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
     store.run(&format!(
         "insert into webhook_unhandled (source, scope, entity_type, entity_id, after_seq, awaited, found_at) \
-         values ('shop', '', 'invoice', 'in_1', 0, '[\"invoice.paid\"]', {})",
+         values ('shop', '', 'invoice', 'in_1', 0, '[{{\"types\":[\"invoice.paid\"],\"digest\":0}}]', {})",
         now() * 1000
     ));
     assert_has(&shop.status(), PROBLEM);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{CUSTOMERS, INVOICES, LEDGER, SUBSCRIPTIONS, StripeShop, stripe};
-use crate::support::{TestStore, assert_has, eventually, on_each_store};
+use crate::support::{TestStore, eventually, on_each_store};
 
 on_each_store! {
     a_late_webhook_loses_only_its_row;

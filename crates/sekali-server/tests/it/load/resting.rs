@@ -103,7 +103,7 @@ fn a_problem_that_comes_with_time_alone_is_not_slept_through_on_postgres() {
 
 /// What other processes write, each with the table that it is deleted from again.
 /// `NOW` is the present time.
-const WRITES: [(&str, &str); 8] = [
+const WRITES: [(&str, &str); 9] = [
     (
         "webhook_nodes",
         "(id, seen_at, report) values ('other', NOW, '{}')",
@@ -127,6 +127,10 @@ const WRITES: [(&str, &str); 8] = [
     (
         "webhook_applications",
         "(destination, source, handlers, updated_at) values ('app', '', '{}', NOW)",
+    ),
+    (
+        "webhook_incidents",
+        "(source, updated_at) values ('orders', NOW)",
     ),
     (
         "webhook_cursors",

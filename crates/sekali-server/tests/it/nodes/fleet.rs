@@ -140,7 +140,7 @@ impl Fleet {
         }
 
         for table in ["webhook_inbox", "webhook_parcels"] {
-            let held = format!("select count(*) from {table} where lease_token is not null");
+            let held = format!("select count(*) from {table} where lease_holder is not null");
             assert_eq!(self.database.count(&held), 0, "leases were not released");
         }
     }

@@ -71,8 +71,7 @@ fn send_to(api: &StandIn, server: &Server, path: &str, change: &str) {
 
 fn signed_requests_to_an_unknown_path_are_a_problem_until_the_next_webhook(store: &TestStore) {
     let (api, server) = connect(store, "");
-    let strays =
-        || store.query("select findings from webhook_reconciliations where source = '/incidents'");
+    let strays = || store.query("select strays from webhook_incidents");
     (1..=3).for_each(|number| api.deliver(number));
 
     // A forgery counts nothing, and two of five requests are below the threshold.

@@ -11,9 +11,9 @@ use super::upgrade::orders_with_edition;
 use super::{released, rows};
 use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
-use crate::handlers::model::{Model, settle};
+use crate::handlers::model::Model;
 use crate::support::{
-    Application, CA, Kind, ORDERS, ORDERS_SECRET, Server, Start, TestStore, assert_has, hook,
+    Application, CA, Kind, ORDERS_SECRET, Server, Start, TestStore, assert_has, eventually, hook,
     on_each_store, order,
 };
 
@@ -23,6 +23,7 @@ on_each_store! {
     a_database_of_0_1_2_keeps_working;
     a_database_of_0_1_3_keeps_working;
     a_database_of_0_1_4_keeps_working;
+    a_database_of_0_1_5_keeps_working;
 }
 
 fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
@@ -80,6 +81,50 @@ fn a_database_of_0_1_4_keeps_working(store: &TestStore) {
     }
     let sales = "select scope, event_id from webhook_inbox where source = 'platform' order by 1";
     assert_eq!(store.query(sales), "shop-1|sale-1\nshop-2|copy");
+}
+
+fn a_database_of_0_1_5_keeps_working(store: &TestStore) {
+    let server = assert_every_kind_of_row_continues("0.1.5", store);
+    assert_details_and_imports_are_read(store, &server);
+
+    let first_imports =
+        "select source, count(began_at) from webhook_first_imports group by source order by 1";
+    assert_eq!(store.query(first_imports), "invoices|1\nmirror|0");
+    let held = "select held_for, processing_status from webhook_outbox where held_for is not null";
+    assert_eq!(store.query(held), "mirror|received");
+    assert_has(
+        &store.query("select strays from webhook_incidents"),
+        "/stray",
+    );
+    let missing = "select event_id, event_type, is_new_type from webhook_missing order by 1";
+    assert_eq!(
+        store.query(missing),
+        "evt_missing|invoice.paid|0\nevt_new_type|invoice.voided|1"
+    );
+    assert_eq!(
+        store.query("select ignored_seqs, known_seqs from webhook_unhandled"),
+        "[]|[]"
+    );
+    let former_rows = "select source from webhook_reconciliations where source like '%/first_import' or source like '/%'";
+    assert_eq!(store.query(former_rows), "");
+
+    let status = server.start.fails(&["status", "--json"]);
+    for problem in [
+        "wrong_units",
+        "payment_unhandled",
+        "events_missing",
+        "type_not_received",
+    ] {
+        assert_has(&status, problem);
+    }
+
+    // The held message is found again, an hour before its recheck.
+    store.run(
+        "update webhook_outbox set next_attempt_at = 9000000000000 where held_for is not null",
+    );
+    store.run("update webhook_first_imports set began_at = due_at");
+    let is_woken = "select count(*) from webhook_outbox where next_attempt_at = 9000000000000";
+    eventually("it is woken", || store.query(is_woken) == "0");
 }
 
 /// Checks the facts that 0.1.3 was the first to store.
@@ -141,7 +186,12 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
         assert_eq!(state(&server, id), ["dead_letter", "constraint"]);
     }
 
-    settle(store);
+    store.wait_applied();
+    eventually("all but held messages are sent", || {
+        let pending = "select count(*) from webhook_outbox \
+            where processing_status in ('received', 'processing', 'failed') and held_for is null";
+        store.query(pending) == "0"
+    });
     let compressed = "select count(*) from webhook_payloads where encoding = 'zstd'";
     assert_eq!(store.query(compressed), "1");
     let large = format!(r#"{{"id":"large","text":"{}"}}"#, "long ".repeat(1000));

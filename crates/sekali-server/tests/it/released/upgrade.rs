@@ -5,6 +5,7 @@ use crate::support::{ORDERS, Start, TestStore, assert_has, on_each_store};
 
 on_each_store! {
     nothing_migrates_for_a_file_that_may_not_work;
+    a_running_node_is_named_and_a_stopped_one_is_not_waited_for;
 }
 
 pub(crate) fn orders_with_edition() -> String {
@@ -52,6 +53,34 @@ fn nothing_migrates_for_a_file_that_may_not_work(store: &TestStore) {
     assert!(!notes().contains("migrated"));
     // The line is needed only once.
     store.receiver(ORDERS, "").serve();
+}
+
+fn a_running_node_is_named_and_a_stopped_one_is_not_waited_for(store: &TestStore) {
+    load("0.1.5", store);
+    store.run("delete from webhook_parcels; delete from webhook_outbox_parcels");
+    store.run("update webhook_inbox set next_attempt_at = null; update webhook_outbox set next_attempt_at = null");
+    let start = |config: &str| store.receiver(config, "");
+    let valid = orders_with_edition();
+    let mistyped = valid.replace("table = \"orders\"", "table = \"ordres\"");
+    assert_has(&start(&mistyped).fails(&["migrate"]), "ordres");
+
+    store.run("update webhook_nodes set stopped_at = null, seen_at = 9000000000000");
+    let lock = store.url.strip_prefix("sqlite:").map(|path| {
+        let lock = std::fs::File::create(format!("{path}-serve.lock")).unwrap();
+        lock.lock().unwrap();
+        lock
+    });
+    start(&valid).succeeds(&["check"]);
+    for refusal in [start(&valid).fails(&["migrate"]), start(&valid).refusal()] {
+        assert_has(&refusal, "an earlier version still runs: vm:");
+    }
+    assert_eq!(schema_version(store), "24");
+
+    drop(lock);
+    if store.kind.is_some() {
+        store.run("update webhook_nodes set stopped_at = seen_at");
+    }
+    start(&valid).succeeds(&["migrate"]);
 }
 
 #[test]

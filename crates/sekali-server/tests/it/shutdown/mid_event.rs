@@ -78,7 +78,7 @@ fn a_stop_finishes_the_current_event_and_releases_the_others() {
     server.terminate();
     assert_eq!(server.wait_ended().code(), Some(0));
     let held = "select count(*) from webhook_inbox \
-        where processing_status = 'processing' or lease_token is not null or lease_until is not null";
+        where processing_status = 'processing' or lease_holder is not null or lease_until is not null";
     assert_eq!(server.count(held, &[]), 0);
     assert!(!server.holds_chunks());
     assert_eq!(server.status("e1"), "processed", "it was at hand");

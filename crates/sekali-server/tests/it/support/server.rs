@@ -141,7 +141,7 @@ impl Server {
 
     /// Returns whether any queue chunk is leased.
     pub(crate) fn holds_chunks(&self) -> bool {
-        let sql = "select count(*) from webhook_parcels where lease_token is not null";
+        let sql = "select count(*) from webhook_parcels where lease_holder is not null";
         self.count(sql, &[]) > 0
     }
 

@@ -12,8 +12,6 @@ use super::{PATIENCE, now_ms};
 
 pub(crate) const POLL: &str = "look for due work";
 pub(crate) const APPLY: &str = "apply events";
-/// A check for alerts begins with this.
-pub(crate) const CHECK_ALERTS: &str = "read the newest events of a source";
 
 /// How often a wait looks again without a signal. Another node or a command may have written.
 const WITHOUT_SIGNAL: Duration = Duration::from_millis(100);

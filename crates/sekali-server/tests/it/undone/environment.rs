@@ -119,22 +119,6 @@ fn a_dismissal_covers_the_events_so_far_and_keeps_them_out_of_the_next_replay() 
 }
 
 #[test]
-fn an_event_without_a_stored_detail_is_reported_and_replayed() {
-    let store = TestStore::sqlite();
-    let shop = start(&store);
-    pay(&shop, "a");
-    change(&shop, "'live'", "'test'");
-    pay(&shop, "b");
-    // An old node or a role with old grants leaves this.
-    store.run("update webhook_inbox set status_detail = null, status_detail_at = null");
-
-    change(&shop, "'test'", "'live'");
-    assert_eq!(problems(&shop), "wrong_environment 1");
-    replay(&shop);
-    assert_eq!(ledger(&shop), "a b");
-}
-
-#[test]
 fn the_problem_outlasts_the_count_of_its_events_and_ends_with_their_erasure() {
     let store = TestStore::sqlite();
     let mut shop = start(&store);

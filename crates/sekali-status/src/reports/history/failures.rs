@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value, from_row};
+use sekali_engine::store::IS_OVERTAKEN;
 use sekali_engine::store::details;
-use sekali_engine::store::markers::IS_OVERTAKEN;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Detail, Reason, Status};
 

@@ -40,7 +40,7 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
          (next_attempt_at is null or next_attempt_at <> 253402300799000 \
          or lease_until is not null or processed_at is null)) \
          or (processing_status = 'processing' \
-         and (lease_token is null or lease_until is null or next_attempt_at is null)) \
+         and (lease_holder is null or lease_until is null or next_attempt_at is null)) \
          or (processing_status = 'failed' \
          and (next_attempt_at is null or lease_until is not null)) \
          or (processing_status = 'received' and lease_until is not null)",
@@ -56,7 +56,7 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
         "a chunk has a wrong count or half a lease",
         "select id from webhook_parcels \
          where events <= 0 or events <> length(seqs) - length(replace(seqs, ',', '')) + 1 \
-         or (lease_token is null) <> (lease_until is null)",
+         or (lease_holder is null) <> (lease_until is null)",
     ),
     (
         "the user's row does not match its entity's last event",

@@ -333,10 +333,10 @@ impl World {
         let until = self.clock.now_ms() + i64::try_from(LEASE.as_millis()).unwrap();
         let token = format!("gone-{}", self.claims);
         let chunks =
-            format!("update webhook_parcels set lease_until = {until}, lease_token = '{token}'");
+            format!("update webhook_parcels set lease_until = {until}, lease_holder = '{token}'");
         let scheduled = format!(
             "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, \
-             lease_until = {until}, next_attempt_at = {until}, lease_token = '{token}' \
+             lease_until = {until}, next_attempt_at = {until}, lease_holder = '{token}' \
              where processing_status in ('received', 'failed') and next_attempt_at is not null"
         );
 

@@ -21,7 +21,7 @@ use super::receipt::receipt_for;
 use crate::store::inbox::admission::{ADMIT_STEP, AdmissionResult, WorkerLease};
 use crate::store::inbox::columns::{event_columns, fact_values, plain_values};
 use crate::store::inbox::request_lease::{request_lease_ms, request_token};
-use crate::store::{markers, payloads};
+use crate::store::payloads;
 
 /// Expands to the server's time in milliseconds. A test overrides it through the parameter.
 macro_rules! now {
@@ -39,13 +39,13 @@ macro_rules! mask {
 }
 
 /// Expands to the insert of an event.
-/// `$lease` has the values for `attempts`, `lease_token`, `lease_until` and `next_attempt_at`.
+/// `$lease` has the values for `attempts`, `lease_holder`, `lease_until` and `next_attempt_at`.
 macro_rules! event {
     ($lease:expr) => {
         concat!(
             "insert into webhook_inbox (",
             event_columns!(with_facts, names),
-            "traceparent, http_status, processing_status, attempts, lease_token, lease_until, next_attempt_at) values (",
+            "traceparent, http_status, processing_status, attempts, lease_holder, lease_until, next_attempt_at) values (",
             event_columns!(with_facts, parameters),
             "?, ?, ?, ",
             $lease,
@@ -81,7 +81,7 @@ const DELIVERY: &str = "insert into webhook_deliveries (received_at, source, inb
 /// By now `last_insert_id()` is the id of the delivery's row, so the event's `seq` is read from
 /// that row.
 const CHUNK: &str = concat!(
-    "insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_token, lease_until) \
+    "insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_holder, lease_until) \
     values (?, (select inbox_seq from webhook_deliveries where id = last_insert_id()), 1, ?, ?, ?, ? + ",
     now!(),
     ")"
@@ -96,7 +96,6 @@ pub(super) async fn admit(
     let event = &delivery.event;
     let source = &*delivery.source.id;
     let fingerprint = event.fingerprint.to_bytes();
-    let headers = markers::headers(event);
     let test_time_ms = Value::from(conn.manual_time());
     let http_status = i64::from(delivery.source.answers.status(Outcome::Accepted)).into();
 
@@ -127,7 +126,7 @@ pub(super) async fn admit(
     let entity = format!("{tenant}\0{}\0{}", event.entity_type, event.entity_id);
     let customer_id = event.customer_id.as_deref().unwrap_or_default();
     let customer = format!("{tenant}\0\0\0{customer_id}");
-    let mut payload_row = vec![Value::Text(&headers)];
+    let mut payload_row = vec![Value::Text(&event.headers)];
     payload_row.extend(payloads::columns(event));
     payload_row.extend([&tenant, &entity, &customer].map(|parts| Value::Bytes(parts.as_bytes())));
 

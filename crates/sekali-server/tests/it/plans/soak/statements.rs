@@ -183,7 +183,7 @@ fn apply_slowly(server: &Server, database: &Database) {
 /// Calls of the statements that renew leases, and the pages that they touched.
 /// One that takes a lease also writes its token.
 const RENEWED: &str = "select coalesce(sum(calls), 0)::bigint, coalesce(sum(shared_blks_hit + shared_blks_read), 0)::bigint \
-    from pg_stat_statements where query like '%set lease_until = v.c%' and query not like '%, lease_token = %'";
+    from pg_stat_statements where query like '%set lease_until = v.c%' and query not like '%, lease_holder = %'";
 
 /// Each renews one lease.
 fn assert_renewals_touch_little(database: &Database) {

@@ -32,9 +32,9 @@ create temp table events (source, event_id, event_type, status, reason, detail, 
 insert into events
     -- stalled, for each cause, and event_backlog
     select 'broken', 'e', 'a', 'received', null, null, 'stalled: disk I/O error', 0, long_ago from fixed
-    union all select 'locked', 'e', 'a', 'received', 'effect_failed', null, 'stalled: waiting for a lock: session 7 holds orders', 0, later from fixed
+    union all select 'locked', 'e', 'a', 'received', 'effect_failed', 'waiting_for_lock', 'stalled: session 7 holds orders', 0, later from fixed
     union all select 'unfit', 'e', 'a', 'received', 'effect_failed', null, 'stalled: upsert orders no longer fits its table', 0, later from fixed
-    union all select 'unfetched', 'e', 'a', 'received', 'effect_failed', null, 'stalled: the object cannot be fetched: it answers 401', 0, later from fixed
+    union all select 'unfetched', 'e', 'a', 'received', 'effect_failed', 'waiting_for_provider', 'stalled: the object cannot be fetched: it answers 401', 0, later from fixed
     union all select 'waiting', 'e', 'a', 'received', 'waiting_for_row', null, null, 0, later from fixed
     -- event_failing
     union all select 'raising', 'e', 'a', 'failed', 'effect_failed', null, 'division by zero', 3, later from fixed
@@ -94,17 +94,18 @@ insert into webhook_applications values ('app', '', '{
 -- events_missing, type_not_received, reconcile_failed, rows_differ, import_failed, endpoint_wrong and payment_unhandled
 delete from webhook_reconciliations;
 insert into webhook_reconciliations (source, api_host, compared_at, problem, findings) values
-    ('stripe', '', 1767225600000, 'the key has expired',
-        '{"missing": [[{"name": "charge.refunded", "is_new": true}, ["a196570c98c32d01"]]], "log_start_ms": 1767000000000}'),
+    ('stripe', '', 1767225600000, 'the key has expired', null),
     ('stripe/import', '', null, null, '{"at": 1767225600000, "causes": {"orders: missing": 2}, "failure": "the API answers 500"}'),
     ('stripe/endpoint', '', null, null, '{"at": 1767225600000, "causes": {"it is disabled": 1}}');
-insert into webhook_missing values ('stripe', '', 'evt_expired', 1764547200000), ('stripe', '', 'evt_lost', 1767225600000), ('stripe', '', 'evt_first_refund', 1767225600000);
-insert into webhook_unhandled values ('stripe', '', 'invoice', 'in_1', 0, '["invoice.paid"]', 1767225600000, 0);
+update webhook_reconciliations set log_start_at = 1767000000000 where source = 'stripe';
+insert into webhook_missing values ('stripe', '', 'evt_expired', 1764547200000, null, 0), ('stripe', '', 'evt_lost', 1767225600000, null, 0),
+    ('stripe', '', 'evt_first_refund', 1767225600000, 'charge.refunded', 1);
+insert into webhook_unhandled values ('stripe', '', 'invoice', 'in_1', 0, '[{"types": ["invoice.paid"], "digest": 0}]', 1767225600000, 0, null, null, 0);
 
 -- webhooks_not_arriving, nodes_disagree and wrong_units
-insert into webhook_reconciliations (source, api_host, findings) values ('/incidents', '', '{"stripe": {
-    "fills": {"runs": 2, "events": 20, "oldest_at": 1767225600000},
-    "disagreements": [{"setting": {"destination": "app"}, "since": 1767225600000, "until": 1767229200000, "events_since": 1767225000000,
-        "sides": [["shop:8000 (path #1a2b3c)", "web-1:8686"], ["staging:8000 (path #1a2b3c)", "staging-1:8686"]]}],
-    "wrong_units": [{"table": "orders", "column": "total", "effect": "orders", "since": 1767225600000, "began_at": 1767225600000, "is_corrected": false,
-        "message": "/data/object/total is in minor units such as cents, so orders.total (decimal(10,2)) gets 1999 for 19.99; add minor_units with the path of the currency"}]}}');
+insert into webhook_incidents (source, updated_at, fills, disagreements, wrong_units) values ('stripe', 0,
+    '{"runs": 2, "events": 20, "oldest_at": 1767225600000}',
+    '[{"setting": {"destination": "app"}, "since": 1767225600000, "until": 1767229200000, "events_since": 1767225000000,
+        "sides": [["shop:8000 (path #1a2b3c)", "web-1:8686"], ["staging:8000 (path #1a2b3c)", "staging-1:8686"]]}]',
+    '[{"table": "orders", "column": "total", "effect": "orders", "since": 1767225600000, "began_at": 1767225600000, "is_corrected": false,
+        "message": "/data/object/total is in minor units such as cents, so orders.total (decimal(10,2)) gets 1999 for 19.99; add minor_units with the path of the currency"}]');
