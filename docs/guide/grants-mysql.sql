@@ -21,6 +21,7 @@ grant select, insert, update (seen, last_at, decision) on webhook_variants to se
 grant select, insert, update on webhook_inbox to sekali_receiver@'%';
 grant select, insert, update on webhook_entities to sekali_receiver@'%';
 grant select, insert, update on webhook_origins to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_ordered_names to sekali_receiver@'%';
 grant select, insert, update on webhook_row_owners to sekali_receiver@'%';
 grant select, insert, update on webhook_positions to sekali_receiver@'%';
 grant select, insert, update on webhook_rejections to sekali_receiver@'%';

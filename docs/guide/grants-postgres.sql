@@ -69,6 +69,7 @@ grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at,
     on webhook_entities to sekali_receiver;
 -- The order of your rows.
 grant select, insert, update on webhook_origins to sekali_receiver;
+grant select, insert, update, delete on webhook_ordered_names to sekali_receiver;
 grant select, insert on webhook_row_owners to sekali_receiver;
 grant select, insert on webhook_row_keys to sekali_receiver;
 -- The evidence behind the verdict.

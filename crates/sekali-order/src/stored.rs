@@ -28,17 +28,15 @@
 //! row gets an entry in `webhook_origins`, and the events of both entities are compared with that
 //! entry from now on.
 //!
-//! Every write is still recorded with its entity too, because nodes of older releases know no other
-//! order. A write that no row's entry has recorded is called *entity-only*.
+//! Every write is still recorded with its entity too, because handlers, statements without a key
+//! and tables with two keys have no other order. A write that no row's entry has recorded is called
+//! *entity-only*.
 //! `design/decisions/011-order-belongs-to-the-row.md` has the reasons for this design.
-//! Released nodes read both stored forms, so neither may change.
 //!
 //! # Renames
 //!
-//! Origins are stored under the names of tables, keys and columns, and nothing records that a user
-//! has renamed one of those. `health::order` in `sekali-status` detects a rename in a sample of
-//! events: an event is stored under a former name, and the order of the row that it writes today
-//! does not know it. `sekali rebuild --order-only` then stores the order under the new names.
+//! Origins are stored under the names of tables, keys and columns. `sekali_status::ordered_names`
+//! notices a rename, and `sekali rebuild --order-only` then stores the order under the new names.
 
 pub(crate) mod entity;
 pub(crate) mod entries;

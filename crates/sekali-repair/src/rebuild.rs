@@ -21,10 +21,9 @@
 //! # `rebuild --order-only`
 //!
 //! Origins, which say which event gave each column its value, are stored under the names of tables,
-//! keys and columns. Nothing records a rename, so after one a late event could overwrite newer
-//! values. `sekali_status::health` detects that in a sample. `rebuild --order-only`
-//! ([`RebuildScope::Order`]) then stores the order under the new names, and writes none of the
-//! user's rows.
+//! keys and columns. After a rename, a late event could therefore overwrite newer values.
+//! `rebuild --order-only` ([`RebuildScope::Order`]) stores the order under the new names, and
+//! writes none of the user's rows.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -85,7 +85,7 @@ pub use cause::FailureCause;
 pub use facts::HealthFacts;
 pub use kinds::{DismissalRule, DoctorLevel, HiddenBy, ProblemKind, ProblemSpec, ProblemSubject};
 pub use missing::read_missing_events;
-pub use order::{LostOrder, WatchedOrder};
+pub use order::LostOrder;
 use problem::DetectedProblem;
 pub use problem::{HealthProblem, Verdict};
 pub use receiver::store_failure;
@@ -100,7 +100,7 @@ pub struct HealthSettings {
     /// The configured sources.
     pub sources: Vec<WatchedSource>,
     /// The sources whose tables are checked for a lost order. `None` if their settings are invalid.
-    pub order: Option<WatchedOrder>,
+    pub order: Option<sekali_sources::Sources>,
     /// The ids of the configured destinations.
     pub destinations: Vec<String>,
     /// The ids of the sources and destinations whose pending work is given up.

@@ -33,6 +33,7 @@ pub mod incidents;
 mod json_column;
 pub mod matching;
 pub mod nodes;
+pub mod ordered_names;
 pub mod outages;
 pub mod reports;
 pub mod test_delivery;

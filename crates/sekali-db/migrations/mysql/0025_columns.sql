@@ -28,5 +28,14 @@ alter table webhook_unhandled add column ignored_seqs longtext, add column known
 alter table webhook_missing add column event_type varbinary(255), add column is_new_type bigint not null default 0;
 alter table webhook_reconciliations add column log_start_at bigint;
 
+create table if not exists webhook_ordered_names (
+    source      varbinary(255) not null,
+    table_name  varbinary(255) not null,
+    kind        varbinary(255) not null,
+    name        varbinary(1024) not null,
+    is_lost     bigint not null,
+    primary key (source, table_name, kind, name)
+) engine = innodb default character set = utf8mb4;
+
 delete from webhook_nodes where id = 'older';
 delete from webhook_cursors where name = 'older nodes';

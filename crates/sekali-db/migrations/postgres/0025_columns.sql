@@ -27,6 +27,15 @@ alter table webhook_unhandled add column ignored_seqs text, add column known_seq
 alter table webhook_missing add column event_type text collate "C", add column is_new_type bigint not null default 0;
 alter table webhook_reconciliations add column log_start_at bigint;
 
+create table webhook_ordered_names (
+    source      text collate "C" not null,
+    table_name  text collate "C" not null,
+    kind        text collate "C" not null,
+    name        text collate "C" not null,
+    is_lost     bigint not null,
+    primary key (source, table_name, kind, name)
+);
+
 delete from webhook_nodes where id = 'older';
 delete from webhook_cursors where name = 'older nodes';
 
@@ -49,6 +58,7 @@ begin
         where oid = 'webhook_inbox'::regclass and acl.privilege_type = 'INSERT' and acl.grantee <> 0
     loop
         execute format('grant select, insert, update on webhook_first_imports, webhook_incidents to %s', receiver);
+        execute format('grant select, insert, update, delete on webhook_ordered_names to %s', receiver);
         execute format('grant update (held_for) on webhook_outbox to %s', receiver);
     end loop;
 end $$;

@@ -41,5 +41,17 @@ alter table webhook_missing add column is_new_type bigint not null default 0;
 -- How far back the provider's log went at the last comparison.
 alter table webhook_reconciliations add column log_start_at bigint;
 
+-- The names under which each source's effects store the order of rows. A load compares them with its file.
+create table webhook_ordered_names (
+    source      text   not null,
+    table_name  text   not null,
+    -- `key`, `statements`, `list` or `column`.
+    kind        text   not null,
+    name        text   not null,
+    -- Whether it has replaced another name, whose order it lacks.
+    is_lost     bigint not null,
+    primary key (source, table_name, kind, name)
+);
+
 delete from webhook_nodes where id = 'older';
 delete from webhook_cursors where name = 'older nodes';

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use sekali_db::error::{Error, Result};
 use sekali_sources::{EffectDefinition, Source, SourceDefinition};
-use sekali_status::health::{ALERTS, HealthSettings, WatchedOrder};
+use sekali_status::health::{ALERTS, HealthSettings};
 use sekali_status::incidents::units::UnitWatch;
 use sekali_verify::Span;
 use serde::Deserialize;
@@ -68,7 +68,7 @@ impl Config {
         HealthSettings {
             accepted_units,
             sources: self.source.iter().map(watched).collect(),
-            order: sources.map(WatchedOrder::new),
+            order: sources,
             destinations: self.destination.iter().map(|to| to.id.clone()).collect(),
             retired: self.retired.clone(),
             applications: self.applications(),

@@ -22,6 +22,7 @@ use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretsQuery, Sources};
 use sekali_status::health::{ALERTS, HealthSettings};
+use sekali_status::ordered_names;
 use sekali_status::watch::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
@@ -151,6 +152,8 @@ impl RunningServices {
         // Nothing below can fail. Shared state changes only from here on, so that a failed reload
         // leaves it as it was.
         process.register_metrics(config, &destinations);
+        // After a failure, the verdict still finds a rename, and the next load records it.
+        let _ = ordered_names::record(&process.store, engine.sources()).await;
         let at_risk = config.source.iter().filter(|source| source.loses_refused());
         process
             .node

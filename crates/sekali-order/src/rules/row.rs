@@ -120,10 +120,6 @@ impl<O: Clone> RowOrigins<O> {
         self.columns.get(column).unwrap_or(&self.rest).as_ref()
     }
 
-    /// Lists the columns that have an origin of their own.
-    pub fn named_columns(&self) -> impl Iterator<Item = &str> {
-        self.columns.keys().map(|name| &**name)
-    }
 
     /// Sets the origin of one column, even if its present origin is newer.
     pub fn set_column(&mut self, column: &str, origin: Option<O>) {

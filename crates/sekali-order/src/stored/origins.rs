@@ -384,10 +384,6 @@ impl EntityOrigins {
         &self.events
     }
 
-    /// Lists the tables for which origins are stored under their name.
-    pub fn named_tables(&self) -> impl Iterator<Item = &str> {
-        self.tables.keys().map(String::as_str)
-    }
 
     /// Adds the event that is being applied.
     /// `is_newer` says for each of [`Self::events`] whether the new event is newer.

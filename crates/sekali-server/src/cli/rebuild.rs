@@ -17,6 +17,7 @@ use sekali_repair::rebuild::{
 };
 use sekali_sources::Sources;
 use sekali_status::display::format::parse_time;
+use sekali_status::ordered_names;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
@@ -144,6 +145,7 @@ impl RebuildArgs {
             rebuilt.entities
         ));
         if self.order_only {
+            ordered_names::record_rebuilt(&store, &sources, into).await?;
             self.say(&format!(
                 "no row was written; run `sekali rebuild {into} --dry-run` to see whether a late \
                  event changed a row while the order was missing"

@@ -132,32 +132,6 @@ impl ListReader {
     }
 }
 
-impl RowKey {
-    /// Reads `column` of a stored row.
-    /// Returns `None` if the row does not exist, and null if it does and no column is given.
-    pub async fn read_stored(
-        &self,
-        conn: &mut Conn<'_>,
-        id: &RowId,
-        column: Option<&str>,
-    ) -> Result<Option<Cell>, DbError> {
-        let cells = self.cells(&id.values);
-        let Some(key) = translate(conn, cells, &finders(&self.lookups), None).await? else {
-            return Ok(None);
-        };
-        let names = self
-            .columns
-            .iter()
-            .map(|(name, _)| (name.clone(), String::new()));
-        let finder = RowFinder::new(
-            self.table().to_owned(),
-            names.collect(),
-            column.map(str::to_owned),
-        );
-        find_one(conn, &finder, &key, None).await
-    }
-}
-
 fn finders(lookups: &[Option<Arc<ColumnLookup>>]) -> Vec<Option<&RowFinder>> {
     lookups
         .iter()

@@ -710,16 +710,15 @@ problems! {
         means: "Sekali no longer knows which event wrote each value of a table, usually because \
             the table, its key or a column was renamed. So a late event could overwrite newer \
             values.",
-        reported_after: "immediately; within a minute on a running node",
+        reported_after: "immediately",
         subject: Source,
         link: "/sources#source-{subject}",
         remedy: "Once every node has loaded the new config file, run `sekali rebuild TABLE \
             --order-only`. That restores the order, and changes none of your rows.\n\n\
             If you accept the risk, run `sekali sources dismiss SOURCE order_lost`. `sekali check` \
             then also stops warning about this loss.",
-        rule: "Sekali looks for traces of a rename in a sample of 50 rows of each table and 30 \
-            events of each source. So it can miss a loss that affects only other rows. The problem \
-            ends with the rebuild.",
+        rule: "A table, key, list or column counts as renamed if it is new in a source's effects, \
+            already has values, and another one is gone. The problem ends with the rebuild.",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }

@@ -221,7 +221,7 @@ fn a_list_with_a_renamed_parent_gets_its_rows_back(store: &TestStore) {
 }
 
 #[test]
-fn a_renamed_column_of_an_own_row_is_reported_only_if_it_has_an_origin_of_its_own() {
+fn a_renamed_column_of_an_own_row_gets_its_order_back() {
     const PEOPLE: &str = r#"
 [[source.effect]]
 kind = "upsert"
@@ -241,13 +241,9 @@ columns.email = { from = "/mail", missing = "keep" }
         10,
         json!({ "name": "Ada", "mail": "old@example.com" }),
     );
-    store.run("alter table people rename column email to address");
-    shop.edit_config("columns.email", "columns.address");
-    shop.assert_nothing_is_lost();
-
     shop.send("ada", 30, json!({ "name": "Ada L." }));
-    store.run("alter table people rename column address to contact");
-    shop.edit_config("columns.address", "columns.contact");
+    store.run("alter table people rename column email to contact");
+    shop.edit_config("columns.email", "columns.contact");
     shop.assert_lost("people", "the column contact");
     shop.repair("people");
     shop.send(
@@ -296,34 +292,48 @@ fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
     store.run("delete from webhook_payloads; alter table users add note text");
     shop.edit_config("columns.status", "columns.note");
     shop.assert_nothing_is_lost();
-    for (change, old, new, part) in [
+    for (change, old, new, (table, part)) in [
         (
             "rename column status to plan",
             "columns.note",
             "columns.plan",
-            "users may have lost the stored order of the column plan",
+            ("users", "the column plan"),
         ),
         (
             "rename column customer to id",
             "key.customer",
             "key.id",
-            "users may have lost the stored order of its rows",
+            ("users", "its rows"),
         ),
         (
             "rename to people",
             "users",
             "people",
-            "people may have lost the stored order of its rows",
+            ("people", "its rows"),
         ),
     ] {
         store.run(&format!("alter table users {change}"));
         shop.edit_config(old, new);
-        for said in [shop.succeeds("check"), shop.succeeds("reload")] {
-            assert_has(&said, part);
-            assert_has(&said, "go back to the former name");
-        }
+        shop.assert_lost(table, part);
+        shop.succeeds("sources dismiss orders order_lost");
     }
-    shop.succeeds("status");
+}
+
+#[test]
+fn a_rename_in_two_loads_is_reported_until_it_is_repaired() {
+    let store = TestStore::sqlite();
+    let shop = cancelled_user(&store);
+    store.run("alter table users add note text");
+    shop.edit_config("columns.status", "columns.note = \"/note\"\ncolumns.status");
+    shop.assert_nothing_is_lost();
+    shop.edit_config("columns.status", "# columns.plan");
+    shop.assert_nothing_is_lost();
+    store.run("alter table users rename column status to plan");
+    shop.edit_config("# columns.plan", "columns.plan");
+    for _ in 0..2 {
+        shop.assert_lost("users", "the column plan");
+    }
+    shop.repair("users");
 }
 
 fn statements_that_ran_without_an_order_of_rows_get_one(store: &TestStore) {
