@@ -219,9 +219,19 @@ impl Alerts {
                 continue;
             }
 
+            let raises_outage = alert.data.kind == ProblemKind::StoreUnavailable
+                && alert.data.state == AlertState::Raised;
+            if raises_outage && !direct.leave_to_queue() {
+                continue;
+            }
+            let emitted = self.emitter.emit(&alert.body()).await;
+            if raises_outage && emitted.is_err() {
+                direct.take_back();
+            }
+
             // If another node has emitted the same alert first, this one is a duplicate and is not
             // logged.
-            if self.emitter.emit(&alert.body()).await?.outcome == Outcome::Accepted {
+            if emitted?.outcome == Outcome::Accepted {
                 tracing::info!(
                     target: "sekali::alerts",
                     event = "alert.sent",

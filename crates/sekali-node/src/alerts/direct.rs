@@ -39,6 +39,10 @@ struct SharedState {
     /// it.
     last_number: i64,
     unstored: Option<UnstoredAlert>,
+    /// Whether a direct alert is on its way, so that it is not known yet who has accepted it.
+    is_sending: bool,
+    /// When the check last put an alert about an outage into the queue, in milliseconds UTC.
+    queued_at_ms: Option<i64>,
 }
 
 /// An alert that a destination has accepted, and that the database does not have yet.
@@ -65,6 +69,32 @@ fn outage_key() -> ConditionKey {
 impl DirectAlertState {
     fn lock(&self) -> MutexGuard<'_, SharedState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the check may queue an alert about an outage, and if so, ends the direct
+    /// one.
+    ///
+    /// The database may come back while the direct alert is on its way, or after a check has
+    /// passed [`Self::to_store`]. Only one of the two may then report the outage.
+    pub(super) fn leave_to_queue(&self) -> bool {
+        let mut state = self.lock();
+        let may_queue = !state.is_sending && state.unstored.is_none();
+        if may_queue {
+            state.queued_at_ms = Some(Clock::System.now_ms());
+        }
+        may_queue
+    }
+
+    /// Undoes [`Self::leave_to_queue`], because the alert could not be stored.
+    pub(super) fn take_back(&self) {
+        self.lock().queued_at_ms = None;
+    }
+
+    /// Returns whether the outage that began at this time is still for the direct alert to report.
+    fn begin_sending(&self, since_ms: i64) -> bool {
+        let mut state = self.lock();
+        state.is_sending = state.queued_at_ms < Some(since_ms);
+        state.is_sending
     }
 
     /// Returns the alert that has to be stored so that a resolution follows the direct one, and
@@ -112,12 +142,16 @@ impl Alerts {
                 accepted: BTreeSet::new(),
                 retry_at: Some(Instant::now()),
             });
-            let is_due = progress.retry_at.take_if(|at| *at <= Instant::now());
-            if is_due.is_some()
-                && let Err(error) = self.send_directly(outage, progress, state).await
-            {
+            let is_due = progress.retry_at.is_some_and(|at| at <= Instant::now());
+            if !is_due || !state.begin_sending(outage.at) {
+                continue;
+            }
+
+            progress.retry_at = None;
+            if let Err(error) = self.send_directly(outage, progress, state).await {
                 log_failure(None, &chain(&error));
             }
+            state.lock().is_sending = false;
         }
     }
 
@@ -200,4 +234,27 @@ fn log_failure(destination: Option<&str>, error: &str) {
         error,
         "could not send the alert about the database's outage"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_is_reported_directly_or_by_the_queue_but_not_by_both() {
+        let state = DirectAlertState::default();
+        assert!(state.begin_sending(1));
+        assert!(!state.leave_to_queue());
+
+        // No destination has accepted it.
+        state.lock().is_sending = false;
+        assert!(state.leave_to_queue());
+        assert!(!state.begin_sending(1));
+        state.take_back();
+        assert!(state.begin_sending(1));
+
+        state.lock().is_sending = false;
+        assert!(state.leave_to_queue());
+        assert!(state.begin_sending(i64::MAX), "a later outage is its own");
+    }
 }
