@@ -137,7 +137,7 @@ check_go() {
     vet_go tests libraries/go/tests/.
     vet_go example examples/go/.
     vet_go conformance examples/go/go.mod libraries/conformance/app.go
-    vet_go copied fixtures/released/0.1.4/examples/go/{go.mod,sekali} libraries/conformance/copied/main.go
+    vet_go copied libraries/conformance/copied/go/{go.mod,sekali} libraries/conformance/copied/main.go
     for layer in skeleton stripe; do
         vet_go "$layer" "$projects/go/." "$templates/go/$layer/."
     done

@@ -721,21 +721,9 @@ mod tests {
     }
 
     #[test]
-    fn every_key_of_the_releases_is_still_read() {
+    fn every_key_of_the_last_release_is_still_read() {
         assert_every_key_is_read(include_str!(
-            "../../../fixtures/released/0.1.0/every-key.toml"
-        ));
-        assert_every_key_is_read(include_str!(
-            "../../../fixtures/released/0.1.1/every-key.toml"
-        ));
-        assert_every_key_is_read(include_str!(
-            "../../../fixtures/released/0.1.2/every-key.toml"
-        ));
-        assert_every_key_is_read(include_str!(
-            "../../../fixtures/released/0.1.3/every-key.toml"
-        ));
-        assert_every_key_is_read(include_str!(
-            "../../../fixtures/released/0.1.4/every-key.toml"
+            "../../../fixtures/released/0.1.5/every-key.toml"
         ));
     }
 

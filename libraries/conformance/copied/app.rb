@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# The conformance application for the files that users copied from 0.1.4.
+# The conformance application for the files that show the smallest receiver.
 # The test puts them beside it.
 
 require_relative "../boot"

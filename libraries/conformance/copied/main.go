@@ -1,4 +1,4 @@
-// The conformance application for the file that users copied from 0.1.4. The test puts it into that
+// The conformance application for the file that show the smallest receiver. The test puts it into that
 // release's example. ../README.md describes the handlers.
 package main
 

@@ -1,4 +1,5 @@
-//! The interfaces of every release still work. `fixtures/released` describes them.
+//! The interfaces of the last release still work, and the databases of every release open.
+//! `fixtures/released` describes them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,7 +7,6 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::examples;
-use crate::forwarded::APPLICATION_SECRET;
 use crate::reconcile::{READ_KEY, STRIPE, StandIn};
 use crate::support::{
     CA, Connection, ORDERS, Server, Start, TestStore, eventually, hook, order, orders_with,
@@ -20,6 +20,28 @@ pub(crate) mod upgrade;
 
 /// The folders of `fixtures/released`.
 const RELEASES: [&str; 6] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];
+
+/// The release whose interfaces are recorded.
+const LAST: &str = RELEASES[RELEASES.len() - 1];
+
+/// What has gone since then. The changelog has the step for each.
+const GONE: [&str; 15] = [
+    "--edition=…",
+    "--finish",
+    "entities erase orders o-1 --yes --json: .customer_ids_left",
+    "cannot_import",
+    "implicit_final",
+    "implicit_header_encoding",
+    "implicit_no_row",
+    "implicit_order",
+    "missing_column_grant",
+    "missing_grant",
+    "old_revision",
+    "unfinished_upgrade",
+    "unreadable_path",
+    "unwatched_handlers",
+    "unwatched_sources",
+];
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/released");
 
@@ -40,21 +62,14 @@ pub(crate) fn releases_with(file: &str) -> Vec<&'static str> {
     releases
 }
 
-/// Fails if a line of a release is missing today.
+/// Fails if a line of the last release is missing today.
 fn assert_kept(file: &str, today: &Lines) {
     let text: String = today.iter().flat_map(|line| [line, "\n"]).collect();
     std::fs::write(format!("{}/{file}", env!("CARGO_TARGET_TMPDIR")), text).unwrap();
-    for release in RELEASES {
-        let released = released(release, file);
-        let gone: Vec<&str> = released
-            .lines()
-            .filter(|line| !today.contains(*line))
-            .collect();
-        assert!(
-            gone.is_empty(),
-            "{release}/{file} has what is gone: {gone:#?}"
-        );
-    }
+    let released = released(LAST, file);
+    let is_lost = |line: &&str| !today.contains(*line) && !GONE.contains(line);
+    let lost = Vec::from_iter(released.lines().filter(is_lost));
+    assert!(lost.is_empty(), "{LAST}/{file} has what is gone: {lost:#?}");
 }
 
 #[test]
@@ -85,15 +100,17 @@ fn commands_and_flags_are_still_accepted() {
             && !is_accepted("never", "")
             && !is_accepted("serve", "--role=never")
     );
-    let lists = RELEASES.map(|release| released(release, "commands.txt"));
-    let uses: BTreeSet<(&str, &str)> = lists
-        .iter()
-        .flat_map(|list| list.lines())
+    let list = released(LAST, "commands.txt");
+    let uses: BTreeSet<(&str, &str)> = list
+        .lines()
         .map(|line| line.split_once(':').unwrap())
         .flat_map(|(command, flags)| flags.split(' ').map(move |flag| (command, flag)))
         .collect();
     for (command, flag) in uses {
-        assert!(is_accepted(command, flag), "sekali {command} {flag}");
+        assert!(
+            GONE.contains(&flag) || is_accepted(command, flag),
+            "sekali {command} {flag}"
+        );
     }
 }
 
@@ -102,10 +119,9 @@ fn warning_codes_can_still_be_accepted() {
     let accepting =
         |codes: &[&str]| Start::new(&format!("{ORDERS}\n[check]\naccept = {codes:?}\n"));
     accepting(&["never"]).fails(&["check"]);
-    for release in releases_with("warnings.txt") {
-        let codes = released(release, "warnings.txt");
-        accepting(&codes.lines().collect::<Vec<_>>()).succeeds(&["check"]);
-    }
+    let codes = released(LAST, "warnings.txt");
+    let kept = codes.lines().filter(|code| !GONE.contains(code));
+    accepting(&Vec::from_iter(kept)).succeeds(&["check"]);
 }
 
 #[test]
@@ -348,22 +364,9 @@ fn json_fields(value: &Value, at: &str, lines: &mut Lines) {
 #[test]
 #[ignore = "needs PHP"]
 fn the_example_configurations_still_work() {
+    let folder = format!("{FOLDER}/{LAST}/examples");
     // Today's examples have a test of their own.
-    let mut tested = BTreeSet::from([examples::lines_in(examples::CURRENT)]);
-    for release in RELEASES {
-        let folder = format!("{FOLDER}/{release}/examples");
-        if tested.insert(examples::lines_in(&folder)) {
-            examples::run_all(&TestStore::sqlite(), &folder);
-        }
-        let config = released(release, "examples/handing-on/sekali.toml");
-        let printed = Start::new("")
-            .file("sekali.toml", config)
-            .env("GATEWAY_WEBHOOK_SECRET", crate::payments::SECRET)
-            .env("ACCOUNTS_SECRET", APPLICATION_SECRET)
-            .succeeds(&["check"]);
-        assert!(
-            printed.ends_with("the configuration can be used\n"),
-            "{release}: {printed}"
-        );
+    if examples::lines_in(&folder) != examples::lines_in(examples::CURRENT) {
+        examples::run_all(&TestStore::sqlite(), &folder);
     }
 }

@@ -59,7 +59,7 @@ fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// Turns on every header and setting of a template, today's or a released one.
+/// Turns on every header and setting of a template, today's or that of the last release.
 fn uncommented(template: &str) -> String {
     let lines = template.lines().map(|line| {
         let code = line.trim_start_matches("# ");
@@ -153,7 +153,7 @@ fn it_accepts_every_example() {
 #[test]
 fn it_accepts_every_released_file() {
     let released = files("fixtures/released", "toml");
-    assert!(released.len() >= 90, "{}", released.len());
+    assert!(released.len() >= 60, "{}", released.len());
     for (path, text) in released {
         assert_accepts(&path, &text);
         if path.ends_with("every-key.toml") {

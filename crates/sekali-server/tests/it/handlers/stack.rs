@@ -114,7 +114,7 @@ impl App {
         match language {
             Language::Go => {
                 let main = if name == COPIED {
-                    copy("fixtures/released/0.1.4/examples/go/.", folder);
+                    copy("libraries/conformance/copied/go/.", folder);
                     "copied/main.go"
                 } else {
                     copy("examples/go/go.mod", folder);
@@ -134,10 +134,7 @@ impl App {
             Language::Ruby => {
                 require_rails();
                 if name == COPIED {
-                    copy(
-                        "fixtures/released/0.1.4/examples/rails/.",
-                        &self.file(COPIED),
-                    );
+                    copy("libraries/conformance/copied/rails/.", &self.file(COPIED));
                 }
             }
             Language::Node | Language::Python => {}

@@ -11,7 +11,6 @@ use super::{Setup, attempt, message, payment, receiver, state};
 use crate::handlers::order::{AT, STRIPE, change, send_as_stripe};
 use crate::handlers::post;
 use crate::handlers::stack::{App, COPIED, SCHEMA, Stack, config};
-use crate::released::released;
 use crate::support::{Connection, Kind, Language, TestStore, assert_has, eventually};
 
 const GO: Stack = Stack(Language::Go, COPIED);
@@ -45,7 +44,9 @@ fn conforms(stack: Stack, database: &TestStore) {
     database.run(SCHEMA);
     // Rails runs its migration.
     if stack.0 == Language::Go {
-        database.run(&released("0.1.4", "examples/go/schema.sql"));
+        database.run(include_str!(
+            "../../../../../../libraries/conformance/copied/go/schema.sql"
+        ));
     }
     let app = App::start(stack, &database.url);
     let sekali = receiver(&config(app.port)).serve();
