@@ -16,8 +16,6 @@ const EXAMPLES: [&str; 8] = [
     "examples",
     "libraries",
 ];
-/// These pages quote old files, to say what to change in them.
-const UPGRADE_PAGES: &str = "docs/run/upgrade";
 
 /// The entries that an example may have in `check.accept`.
 const HARMLESS: [&str; 4] = [
@@ -55,7 +53,7 @@ fn no_example_accepts_a_warning_that_can_cost_money() {
     for (path, text) in text_files() {
         let path = path.strip_prefix(ROOT).unwrap();
         let is_example = EXAMPLES.iter().any(|place| path.starts_with(place));
-        if !is_example || path.starts_with(UPGRADE_PAGES) {
+        if !is_example {
             continue;
         }
         for entry in accepted_in(&text) {

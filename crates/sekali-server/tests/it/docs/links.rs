@@ -1,53 +1,11 @@
-//! Follows every link of every page, and every path into the manual that a comment names or that a
-//! released binary prints. It does not follow URLs.
+//! Follows every link of every page, and every path into the manual that a comment names. It does
+//! not follow URLs.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{manual, rust_sources};
+use super::rust_sources;
 use crate::support::ROOT;
-
-/// The former pages that a released binary or library names.
-/// Each stays in `docs/guide`, as one line.
-const MOVED: [&str; 8] = [
-    "app-protocol",
-    "backup",
-    "database-roles",
-    "handlers",
-    "own-provider",
-    "scale",
-    "status",
-    "warnings",
-];
-
-/// What released binaries and libraries print, apart from the pages in [`MOVED`].
-const RELEASED: [&str; 16] = [
-    "docs/guide/grants-mysql.sql",
-    "docs/guide/grants-postgres.sql",
-    "docs/reference/app-protocol.md",
-    "docs/reference/columns.md#time-zones",
-    "docs/reference/databases.md",
-    "docs/reference/monitoring.md",
-    "docs/reference/own-provider.md",
-    "docs/reference/warnings.md",
-    "docs/run/backup.md",
-    "docs/run/database-roles.md",
-    "docs/run/platforms.md#serverless-databases",
-    "docs/run/repair.md",
-    "docs/run/upgrade.md#roll-back",
-    "docs/understand/guarantees.md",
-    "docs/understand/performance.md#what-it-costs",
-    "docs/use/tenants.md",
-];
-
-#[test]
-fn paths_that_a_release_prints_still_lead_somewhere() {
-    let readme = Path::new(ROOT).join("README.md");
-    for path in RELEASED {
-        assert!(leads_somewhere(&readme, path), "{path}");
-    }
-}
 
 /// No package contains the manual, so a message names `sekali explain NAME` instead.
 #[test]
@@ -93,28 +51,12 @@ fn comments_name_current_pages() {
     for (file, text) in text_files() {
         for path in manual_paths(&text) {
             followed += 1;
-            let has_moved = path.starts_with("docs/guide/") && path.contains(".md");
-            if has_moved || !leads_somewhere(&readme, path) {
+            if !leads_somewhere(&readme, path) {
                 broken.push(format!("{}: {path}", file.display()));
             }
         }
     }
     assert!(followed > 0 && broken.is_empty(), "{broken:#?}");
-}
-
-#[test]
-fn pages_that_a_release_names_link_to_their_new_place() {
-    let stubs: BTreeSet<_> = files_in(&Path::new(ROOT).join("docs/guide"))
-        .iter()
-        .filter(|path| is_page(path))
-        .map(|path| path.file_stem().unwrap().to_string_lossy().into_owned())
-        .collect();
-    assert_eq!(stubs, BTreeSet::from(MOVED.map(str::to_owned)));
-    for name in MOVED {
-        let text = manual(&format!("guide/{name}"));
-        assert_eq!(text.lines().count(), 1, "{name}");
-        assert!(local_links(&text).next().is_some(), "{name}");
-    }
 }
 
 /// Returns the repository's text files with their contents.

@@ -30,7 +30,10 @@ const APART: [(&str, &str); 11] = [
         "docs/reference/own-provider.md",
         "\n*This page is for describing a provider ",
     ),
-    ("docs/run/upgrade/", "\n*These are the upgrade notes of "),
+    (
+        "docs/run/older-versions.md",
+        "\n*These are the upgrade notes of ",
+    ),
 ];
 
 /// Returns the text of each page, by its path from the root.
@@ -68,9 +71,8 @@ fn the_hand_written_manual_is_short_and_the_other_pages_are_marked() {
 
 #[test]
 fn the_summary_lists_every_page() {
-    // The site puts the first two below the page that links to them. The stubs are only for old
-    // messages.
-    const UNLISTED: [&str; 4] = ["reference/providers/", "run/upgrade/", "guide/", "SUMMARY"];
+    // The site puts the providers below the page that links to them.
+    const UNLISTED: [&str; 2] = ["reference/providers/", "SUMMARY"];
     let summary = manual("SUMMARY");
 
     for path in pages().keys().filter_map(|path| path.strip_prefix("docs/")) {
