@@ -16,7 +16,7 @@ type attempt struct {
 	calls int // how many calls of tasks the handlers have scheduled
 }
 
-// receipt is the stored form of an outcome. Libraries of 0.1.2 fail if it has any further field.
+// receipt is the stored form of an outcome. Every library reads it, so it gets no further field.
 type receipt struct {
 	Ran      []string        `json:"ran"`
 	Late     []string        `json:"late"`

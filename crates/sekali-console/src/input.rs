@@ -118,7 +118,6 @@ pub(super) struct EventQuery {
     /// Only events of the entity with this id.
     pub(super) entity: Option<String>,
     /// Only events of this tenant. Only lists have this filter.
-    #[serde(alias = "scope")]
     pub(super) tenant: Option<String>,
     /// Only events that name one of your rows by this key, or whose entity has this id.
     /// Only lists have this filter.

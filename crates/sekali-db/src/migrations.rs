@@ -1,6 +1,6 @@
 //! The migrations of each database, oldest first, and `SCHEMA_VERSION`, which is their number.
 //!
-//! `build.rs` lists them. A released file never changes.
+//! `build.rs` lists them. A file never changes once a version with it is published.
 //!
 //! # Add a column or table
 //!

@@ -105,22 +105,14 @@ pub enum OtherTables {
 /// How a connection pooler shares the server's connections among its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(schema_with = "pooler_schema"))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Pooler {
     /// A client keeps its server connection until it disconnects, as it does without a pooler.
     #[default]
-    #[serde(alias = "none")]
     Session,
     /// Each transaction may run on another server connection. PostgreSQL only.
     Transaction,
-}
-
-/// Lists the values by hand, because a derived schema would lack the alias.
-#[cfg(feature = "schema")]
-fn pooler_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-    schemars::json_schema!({ "type": "string", "enum": ["session", "transaction", "none"] })
 }
 
 /// How the bodies of new events are stored in `webhook_payloads`.

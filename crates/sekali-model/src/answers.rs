@@ -231,7 +231,7 @@ impl StoredAnswer {
     /// Encodes an application's refusal that is stored before the event's effects have run.
     ///
     /// An answer in the usual form says that the effects have run. So this form has a prefix that
-    /// [`Self::from_bytes`] cannot read, and an older node asks the application again.
+    /// [`Self::from_bytes`] cannot read.
     pub fn to_early_bytes(&self) -> Vec<u8> {
         [Self::EARLY, &self.to_bytes()].concat()
     }

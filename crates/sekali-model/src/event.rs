@@ -266,8 +266,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Returns the event id without its last suffix, if the preset adds suffixes.
-    /// An earlier release stored the event under that id.
+    /// Returns the event id without its last suffix, if the preset adds suffixes. An imported key,
+    /// or an event from before the suffix, is stored under that id.
     pub fn former_id(&self) -> Option<&str> {
         let has_suffixes = self
             .source

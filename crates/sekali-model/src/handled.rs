@@ -37,7 +37,7 @@ pub struct HandlerReport {
     pub sources: Vec<String>,
     /// The event types that the source's handlers are registered for. Only set if none of them ran.
     pub types: Vec<String>,
-    /// All handlers, if the request asked for them. A library of 0.1.2 never lists them.
+    /// All handlers, if the request asked for them. A receiver need not list them.
     pub handlers: Option<Vec<Registration>>,
     /// Whether those handlers are strict.
     pub strict: bool,

@@ -14,9 +14,6 @@ pub struct HandlerPosition {
 
 /// The stored sort key of an event that is ordered together with the events of other entities, such
 /// as the payment attempts of one order. Its text is `position~id~time`.
-///
-/// A node of 0.1.2 does not know this form.
-/// It sends the whole text as the position within the event's own entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedOrder<'k> {
     /// The event's position within the shared order.

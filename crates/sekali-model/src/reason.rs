@@ -8,8 +8,7 @@
 //!
 //! # Add a reason
 //!
-//! [`Reason`] is a released enum, and old nodes read its codes, so it gets no further variant. A
-//! new fact keeps the nearest reason and gets a detail code.
+//! Users' queries depend on what a [`Reason`] covers. So a new case of one gets a detail code.
 //!
 //! 1. Add a variant to [`Detail`], with its code and its sentence.
 //! 2. Set it as `detail` where the event's `StatusUpdate` is made, in the engine's
@@ -19,8 +18,7 @@
 //!    `SEKALI_WRITE_DOCS=1 cargo test --tests reference::`.
 //!
 //! Read a detail only through the engine's `store::details`, which hides one that explains an
-//! earlier state. An old node, or a role with old grants, stores none, so no guarantee may depend
-//! on it.
+//! earlier state.
 
 /// Declares a closed set of codes, each with its spelling, its sentence and optional advice.
 macro_rules! codes {

@@ -1,7 +1,7 @@
 //! The stored error of a request that an application did not accept.
 //!
-//! The health checks parse these errors to name a cause, including the errors that earlier releases
-//! have stored. So each one is formatted and parsed here, and its wording must not change.
+//! The health checks parse these errors to name a cause, also long after they were stored. So each
+//! one is formatted and parsed here, and its wording must not change.
 
 use std::fmt;
 

@@ -285,9 +285,7 @@ fn is_unreported(outage: &HealthProblem, sent: &SentAlerts) -> bool {
 
 /// Returns the entity type of a kind's alerts, if it is not the kind's name.
 ///
-/// Nodes of 0.1.1 know the names of these two kinds, but do not check for them. They would find the
-/// conditions inactive and resolve the alerts. Under another entity type, those nodes ignore the
-/// alerts.
+/// Open alerts are stored under these types, and would never be resolved under another.
 fn entity_type(kind: ProblemKind) -> Option<&'static str> {
     match kind {
         ProblemKind::Stalled => Some("source_stalled"),

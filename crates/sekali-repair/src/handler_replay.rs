@@ -1,7 +1,7 @@
 //! Runs one handler for the stored events that were handled before it existed.
 //!
-//! The command calls the application itself, with the action `only`, and queues nothing.
-//! A queued message might be sent by a node of 0.1.2, which would run all handlers for it.
+//! The command calls the application itself, with the action `only`, and queues nothing. A queued
+//! message would run all handlers.
 //!
 //! If a deploy lost an event's only handler, the event has no receipt, and `only` does not apply.
 //! Within a period that `status` reports, such an event is sent as usual, so that one command
@@ -215,8 +215,8 @@ impl<'r> HandlerReplay<'r> {
             }
         };
 
-        // A library of 0.1.2 does not add the handlers of a forced replay to the first receipt, so
-        // each replay's is inspected too.
+        // An old receipt may lack the handlers of a forced replay, so each replay's is inspected
+        // too.
         let mut receipts = Vec::new();
         for replayed_at in [None].into_iter().chain(forced_at.into_iter().map(Some)) {
             event.placed.replayed_at = replayed_at;

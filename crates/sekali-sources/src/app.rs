@@ -30,7 +30,7 @@
 //! Commands send those of [`LibraryAction`]. `serve` sends only `import` and `latest`, which
 //! restrict an imported or fetched object to the `latest` handlers. The replay for a single handler
 //! (`sekali_repair::handler_replay`) calls the application directly and queues no message, because
-//! a node of an older release would send a queued message to all handlers.
+//! a queued message goes to all handlers.
 //!
 //! # What happens elsewhere
 //!
@@ -76,8 +76,8 @@ pub use summary::{late_in, missed_in, read_summary, similar_pattern, summarize, 
 
 /// The version of the protocol.
 const PROTOCOL: u8 = 1;
-/// The version of a request with an action. A library of 0.1.2 would ignore an unknown field and
-/// handle the event as usual, but it refuses an unknown version.
+/// The version of a request with an action. A receiver without actions would ignore an unknown
+/// field and handle the event as usual, but it refuses an unknown version.
 const PROTOCOL_WITH_ACTIONS: u8 = 2;
 /// The start of every signed text. No other signature of Sekali has this prefix.
 const SIGNATURE_PREFIX: &str = "sekali-app-v1";

@@ -55,8 +55,6 @@ pub mod handler;
 pub mod objects;
 pub mod outbox;
 
-// The types and names of earlier releases.
-
 // What the config file says.
 pub use effect::{
     EffectDefinition, EventField, FieldRef, FieldRefs, NoRow, ValueDefinition, ValuePath,

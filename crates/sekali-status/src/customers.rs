@@ -7,13 +7,13 @@
 //! | --- | --- |
 //! | an id | The event belongs to this customer, and the index finds it. |
 //! | empty | Admission looked for a customer and found none. |
-//! | null | Admission did not look, because an earlier release admitted the event or its source mapped no customer then. |
+//! | null | Admission did not look, because its source mapped no customer then. |
 //!
 //! With null, only the body can name the customer.
 //! So a lookup reads the index first, and then a bounded number of such bodies.
 //!
-//! Earlier releases also erase an event without clearing its customer id, so every query here
-//! leaves out erased events. Erasing a customer is the job of `erasure` in `sekali-repair`.
+//! An event that was erased long ago may still have its customer id, so every query here leaves out
+//! erased events. Erasing a customer is the job of `erasure` in `sekali-repair`.
 
 use std::collections::BTreeMap;
 

@@ -5,8 +5,6 @@
 //! extra write. The price is that a node which is killed loses its last answers. That is acceptable
 //! because no event depends on these rows: `health` reads them to report missing handlers.
 
-// A node of 0.1.2 records nothing, so the answers that it gets during an upgrade are not known.
-
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

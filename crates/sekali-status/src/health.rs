@@ -22,8 +22,7 @@
 //!    does both. If you forget this, a debug build panics with the problem's name, or the snapshot
 //!    still shows the problem after its dismissal.
 //! 4. If the detector lacks a fact, write a query, as in `reports/rejected.rs`, and export it in
-//!    `reports.rs`. Call it from the detector's `read`. Wrap it in `if_granted` if older grants
-//!    lack its table.
+//!    `reports.rs`. Call it from the detector's `read`.
 //! 5. Stage the problem in `problems.sql` and `dismissals.txt` of the server's
 //!    `tests/it/snapshots/cases/problems`. Use a source that the `sekali.toml` there configures.
 //! 6. Write the snapshots and the reference with the command below, and read the difference. Run it
@@ -41,8 +40,7 @@
 //! passes, compare the time in `detect` and not in the SQL. Before a node skips checks, it runs
 //! `detect` with a later time.
 //!
-//! Describe a cause with `Dismissal::Found`. Do not add a variant: an older node could not read it,
-//! and would forget all dismissals of that source.
+//! Describe a cause with `Dismissal::Found`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

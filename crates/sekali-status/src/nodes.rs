@@ -5,8 +5,8 @@
 //! store deliveries and has loaded its config file. `sekali reload` uses the same rows: it raises
 //! `reload_request`, and each node answers with that number in its next report.
 //!
-//! Reports are evidence for operators, and no event depends on them.
-//! Nodes of 0.1.1 and engines in Rust applications do not report.
+//! Reports are evidence for operators, and no event depends on them. Engines in Rust applications
+//! do not report.
 
 use std::collections::BTreeMap;
 use std::fmt;

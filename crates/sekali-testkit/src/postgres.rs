@@ -11,7 +11,8 @@ use crate::server::{Server, database_name, name_in};
 
 mod standby;
 
-/// The `PGOPTIONS` with which a client finds both the test's tables and those of a new installation.
+/// The `PGOPTIONS` with which a client finds both the test's tables and those of a new
+/// installation.
 pub const SEARCH_PATH: &str = "-c search_path=public,sekali";
 
 const USER: &str = "postgres";

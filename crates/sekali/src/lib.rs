@@ -60,8 +60,8 @@
 //! - If your application already has a sqlx pool, open the store on the same database with
 //!   `StoreSettings::serving(Database::from(&pool))`. The config file's `store.schema` is
 //!   `StoreSettings::postgres_schema`.
-//! - [`SourceSettings`] accepts every key of a `[[source]]` table. If you upgrade a database that an
-//!   earlier version wrote, each source needs `"edition": 2` for the first start.
+//! - [`SourceSettings`] accepts every key of a `[[source]]` table. If you upgrade a database that
+//!   an earlier version wrote, each source needs `"edition": 2` for the first start.
 //! - If your sources use jq filters, call `effect::FilterSandbox::default().enable()` at the very
 //!   start of `main`. Without that call, a filter's time and memory are not limited.
 //!

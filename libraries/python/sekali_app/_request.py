@@ -29,7 +29,7 @@ class Outcome:
 
 
 def write_outcome(outcome: Outcome) -> str:
-    """Returns the text of a receipt. Libraries of 0.1.2 fail if it has any further field."""
+    """Returns the text of a receipt. Every library reads it, so it gets no further field."""
     return json.dumps({"ran": outcome.ran, "late": outcome.late, "response": outcome.response})
 
 

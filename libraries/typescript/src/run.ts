@@ -34,7 +34,7 @@ export interface Outcome {
   response: WrittenResponse | null;
 }
 
-/** What a receipt holds. Older libraries read it too, so it gets no further field. */
+/** What a receipt holds. Every library reads it, so it gets no further field. */
 type Receipt = Pick<Outcome, "ran" | "late" | "response">;
 
 /** What a run needs of its `Handlers`. */

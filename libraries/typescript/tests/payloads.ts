@@ -71,7 +71,7 @@ webhooks.each<undefined, Stripe.Event>("stripe", "*", { name: "narrow" }, async 
   payload.data.object.amount_paid;
 });
 
-// What compiled with release 0.1.3 still does.
+// Handlers without the types of payloads compile too.
 
 webhooks.each<number>("shop", "*", { prepare: (event) => event.payload.anything }, (event, tx, prepared) => tx.save(event.payload.anything, prepared.toFixed()));
 // @ts-expect-error

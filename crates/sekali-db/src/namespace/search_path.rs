@@ -94,9 +94,8 @@ impl SearchPath {
     /// Puts Sekali's namespace first, but only if a table earlier on the path hides one of
     /// Sekali's.
     ///
-    /// This keeps a running node on its tables if such a table is created later. An older release
-    /// creates a second installation without asking, and an application may create its own
-    /// `webhook_deliveries`.
+    /// This keeps a running node on its tables if such a table is created later. An application may
+    /// create its own `webhook_deliveries`.
     pub(crate) fn own_first_if_hidden(&self) -> String {
         static NAMES: LazyLock<String> =
             LazyLock::new(|| Vec::from_iter(migrations::relations()).join(","));

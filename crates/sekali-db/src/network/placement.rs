@@ -132,7 +132,7 @@ fn move_objects(installation: &Namespace, to: &str, is_placed: bool) -> String {
     let to = identifier(to);
     let mut sql = String::new();
 
-    // An installation of an older release lacks some tables, but it has every function.
+    // An older schema lacks some tables, but it has every function.
     for table in migrations::relations() {
         sql += &format!("alter table if exists {from}.{table} set schema {to};");
     }

@@ -368,9 +368,8 @@ warnings! {
     SecondSet {
         strict: OnlyAll, found_by: Connection, shown_by: [Check, Doctor, Serve],
         meaning: "Sekali's tables exist in two schemas of the database, for example `sekali` and \
-            `public`, and the config file does not set `store.schema`. This happens if you move \
-            the tables to another schema, and then start an old version of Sekali that does not \
-            know that key.",
+            `public`, and the config file does not set `store.schema`. This happens after `sekali \
+            migrate --second-set`.",
         remedy: "Set `store.schema` to the schema whose tables you want to use.",
     }
     /// A transition keeps one state for an order that can have several payment attempts.

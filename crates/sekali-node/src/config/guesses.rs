@@ -1,7 +1,6 @@
 //! Finds the marks with which `sekali init` flags a setting as a guess.
 //!
-//! A mark is a comment on a separate line.
-//! So it does not change the effect that it is in, and nodes of earlier releases can read the file.
+//! A mark is a comment on a separate line. So it does not change the effect that it is in.
 
 use std::ops::Range;
 

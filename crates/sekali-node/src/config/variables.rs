@@ -51,8 +51,8 @@ impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for OrVariable<T> {
 impl Config {
     /// Parses a config file.
     ///
-    /// Each `environment = "env:NAME"` is first moved to `environment_variables`.
-    /// The type of that key is part of the released API, and cannot hold a variable's name.
+    /// Each `environment = "env:NAME"` is first moved to `environment_variables`. A source's
+    /// settings know no variables.
     pub(super) fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
         let mut document = DeTable::parse(text)?;
         let mut environment_variables = BTreeMap::new();

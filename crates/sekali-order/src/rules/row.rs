@@ -120,7 +120,6 @@ impl<O: Clone> RowOrigins<O> {
         self.columns.get(column).unwrap_or(&self.rest).as_ref()
     }
 
-
     /// Sets the origin of one column, even if its present origin is newer.
     pub fn set_column(&mut self, column: &str, origin: Option<O>) {
         self.columns.insert(Arc::from(column), origin);

@@ -1,8 +1,8 @@
 //! The origins of the rows that one entity writes, as `webhook_entities.origins` stores them.
 //!
 //! An entity has one set of origins for each table. They decide what an event may write to the
-//! entity's own rows. They are kept up to date for its shared rows too, because nodes of older
-//! releases know no other order.
+//! entity's own rows. They are kept up to date for its shared rows too, because handlers and
+//! statements without a key have no other order.
 //!
 //! Usually the entity's last event has written every column of every table. That is the default,
 //! and nothing is stored for it. The JSON lists only the exceptions: a table that the last event
@@ -56,9 +56,7 @@ pub struct EntityOrigins {
     /// The tables in which the entity's writes are also recorded with their rows.
     /// Each has the newest entity-only write from before that.
     ///
-    /// A node of an older release drops this field when it applies an event. That is as it should
-    /// be: such a node records nothing with rows, so all writes up to its own count as entity-only
-    /// again.
+    /// Without this field, all writes up to the last event count as entity-only.
     shared: BTreeMap<String, EventIndex>,
     /// When the entity was last reset, in milliseconds UTC.
     pub epoch_ms: Option<i64>,
@@ -250,11 +248,11 @@ impl EntityOrigins {
         last: Option<&Position>,
         is_tombstone: bool,
     ) -> Result<Self, DecodeError> {
-        // A reset, or a node of an older release, changes the position without updating the
-        // origins. So the JSON only counts if it starts with the entity's last event.
+        // A reset changes the position without updating the origins. So the JSON only counts if it
+        // starts with the entity's last event.
         //
-        // Example: the JSON was stored with version 2, and an older node has since applied
-        // version 7. Version 7 counts as the origin of every column.
+        // Example: the JSON was stored with version 2, and the position has since become version 7.
+        // Version 7 counts as the origin of every column.
         if let Some(json) = json
             && let Some(last) = last
         {
@@ -383,7 +381,6 @@ impl EntityOrigins {
     pub fn events(&self) -> &[Position] {
         &self.events
     }
-
 
     /// Adds the event that is being applied.
     /// `is_newer` says for each of [`Self::events`] whether the new event is newer.
@@ -550,9 +547,8 @@ impl EntityOrigins {
     /// If it is, the origins of a shared row are enough to decide about the event.
     /// Otherwise the entity's origins may have to limit it too.
     ///
-    /// Example: an older node applies version 5, and records it only with the entity. Then version
-    /// 4 arrives at a newer node. The shared row's entry would let it write, but this returns
-    /// false.
+    /// Example: version 5 was recorded only with the entity. Then version 4 arrives. The shared
+    /// row's entry would let it write, but this returns false.
     pub fn is_newer_than_entity_only_writes(&self, event: &IncomingEvent, table: &str) -> bool {
         let newest_entity_only_write = match self.shared.get(table) {
             Some(newest_before_sharing) => *newest_before_sharing,

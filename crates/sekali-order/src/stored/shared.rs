@@ -1,8 +1,7 @@
 //! The two kinds of entry in `webhook_origins`: the order of a shared row, and that of a parent's
 //! list of rows.
 //!
-//! Both are stored as JSON. The private `Stored…` types define that format, which released nodes
-//! read and write too.
+//! Both are stored as JSON. The private `Stored…` types define that format.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

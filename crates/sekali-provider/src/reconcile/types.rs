@@ -35,8 +35,8 @@ pub(super) struct EndpointTypes {
     /// The patterns of `reconcile.types`.
     /// The default `*` is left out if another endpoint may have a share.
     named: Vec<String>,
-    /// The time of each type's first webhook, in milliseconds UTC.
-    /// It is `None` until [`Self::look_up`] if an older release counted it.
+    /// The time of each type's first webhook, in milliseconds UTC. It is `None` until
+    /// [`Self::look_up`] if it was not recorded.
     first_webhooks: BTreeMap<String, Option<i64>>,
     /// What earlier runs have found.
     earlier: MissingEvents,

@@ -137,8 +137,8 @@ impl EventToErase {
         Ok(events)
     }
 
-    /// Reads the events that have a customer's id stored.
-    /// That includes those which an earlier release has erased.
+    /// Reads the events that have a customer's id stored. That includes erased ones that still have
+    /// it.
     pub(super) async fn of_customer(
         conn: &mut Conn<'_>,
         customer: &CustomerKey,

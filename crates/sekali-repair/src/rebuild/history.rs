@@ -37,8 +37,8 @@ pub(super) struct EntityEvents {
     pub(super) events: Vec<KnownEvent>,
     /// Whether one of them wrote the table and no longer matches any of its effects.
     pub(super) has_unmatched: bool,
-    /// The `seq` of each event that an earlier release applied, although an unsigned field
-    /// contradicts a signed one.
+    /// The `seq` of each event that was applied, although an unsigned field contradicts a signed
+    /// one.
     pub(super) contradicted: Vec<i64>,
 }
 

@@ -206,7 +206,7 @@ pub(crate) struct PauseArgs {
     /// Destination id
     id: String,
     /// Reason for the pause, shown by `destinations list`
-    #[arg(long, value_name = "REASON", alias = "reason")]
+    #[arg(long, value_name = "REASON")]
     because: Option<String>,
 }
 

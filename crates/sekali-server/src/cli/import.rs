@@ -181,7 +181,7 @@ async fn latest_handler_types(
             let handlers = client.probe_import().await.map_err(|problem| {
                 anyhow!(
                     "{}: {problem}; nothing was imported. --handlers needs the application to \
-                     be running, with a library newer than 0.1.2",
+                     be running, with a current library",
                     client.application.id
                 )
             })?;

@@ -60,7 +60,7 @@ impl ReloadArgs {
         let asked: Vec<String> = nodes.running().map(|node| node.id.clone()).collect();
         if asked.is_empty() || store.database().is_served() == Some(false) {
             bail!(
-                "no running node reports to {}; start `sekali serve`, or for a node of 0.1.1, {USE_SIGNAL}",
+                "no running node reports to {}; start `sekali serve`, or {USE_SIGNAL}",
                 store.database()
             );
         }

@@ -15,8 +15,7 @@ use crate::objects::ObjectApi;
 
 /// How every library starts its refusal of a version or an action that it does not know.
 const NEWER_FORM: &str = "it has a newer form";
-/// The message with which a library of 0.1.2 refuses an expired signature.
-/// Later libraries also say how far off the clock is.
+/// How a receiver refuses an expired signature if it does not say how far off the clock is.
 const EXPIRED: &str = "the signature has expired; compare the clocks of Sekali and the application";
 /// How the only `reject` starts that a library gives for a handler's fault without naming it.
 const ROLLED_BACK: &str = "a handler has rolled back";
@@ -35,7 +34,7 @@ pub struct AppReply {
 
 /// The library has refused an action.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the application's library is too old for this; upgrade it to a version after 0.1.2")]
+#[error("the application's library is too old for this; upgrade it")]
 pub struct TooOld;
 
 /// What the handlers did with an event that they have finished.

@@ -36,10 +36,6 @@ pub struct ImportWriteMask {
     ///
     /// A replay does not write them either, even if a column has been mapped since.
     /// The next import or a rebuild fills that.
-    ///
-    /// Nodes up to 0.1.4 ignore this field. That matters only if an import is killed between
-    /// storing and applying the event, and such a node takes it over. The node then writes the
-    /// values that the rows already have, and records the same origins.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub right_tables: BTreeSet<String>,
     /// Whether the object had no difference to write.

@@ -1,7 +1,7 @@
 //! Finds events whose unsigned fields contradict their signed ones.
 //!
-//! Admission makes such an event a dead letter. Workers and the relay check again, because a node
-//! of an older release may have stored, redriven or applied the event.
+//! Admission makes such an event a dead letter. Workers and the relay check again, because it may
+//! have been stored before its preset had the check.
 
 use bytes::Bytes;
 use http::HeaderMap;

@@ -1,5 +1,5 @@
-//! Reads a stored event with the current rules.
-//! The event may have been stored under another revision, or by an earlier release.
+//! Reads a stored event with the current rules. The event may have been stored under another
+//! revision, or before a correction.
 
 use std::borrow::Cow;
 

@@ -34,9 +34,8 @@ pub const CREATED_HEADER: &str = "sekali-created";
 /// The stored header that marks an object whose state has changed back, beside an
 /// [`ORIGIN_HEADER`] that says [`IMPORTED`].
 ///
-/// Applications get neither of the two, but [`FETCHED`]. The event is not stored that way, because
-/// a node of 0.1.4 would take it for a thin event, and could send it to `each` handlers. For an
-/// imported object, that node runs only `latest` handlers, though without their tasks.
+/// Applications get neither of the two, but [`FETCHED`]. The header is stored with events, so its
+/// name must not change.
 pub const CHANGED_BACK_HEADER: &str = "sekali-changed-back";
 
 /// What a notice announces. It is stored as the notice's context, because it may come from the URL,

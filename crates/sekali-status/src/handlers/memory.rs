@@ -43,7 +43,7 @@ pub(crate) struct ApplicationRecord {
     additions: Additions,
 }
 
-/// The application's latest list of its handlers. A library of 0.1.2 sends no list.
+/// The application's latest list of its handlers. A receiver need not send one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct HandlerListing {
     pub(super) at: i64,
@@ -126,7 +126,7 @@ pub(super) struct HandlerRecord {
     losses: Option<LossPeriod>,
     /// When an event last ran without the handler, after the handler had run for the type.
     bypassed_at: Option<i64>,
-    /// When the oldest such event arrived. Releases up to 0.1.4 do not record it.
+    /// When the oldest such event arrived. Old records lack it.
     bypassed_since: Option<i64>,
 }
 
@@ -392,8 +392,8 @@ impl ApplicationRecord {
 
     /// Lists the sources that have handlers and are not configured, with the time of that report.
     pub(crate) fn unknown_sources(&self, exists: impl Fn(&str) -> bool) -> Vec<(&str, i64)> {
-        // A library of 0.1.2 names its sources only when it gets an event of a source that it has
-        // no handlers for. Once that source has handlers, the library stops naming any. So the list
+        // A receiver without a list names its sources only when it gets an event of a source that
+        // it has no handlers for. Once that source has handlers, it stops naming any. So the list
         // is outdated if an unlisted source has had handlers since.
         let is_current = |named: &&NamedSources| {
             let mut sources = self.sources.iter();
@@ -658,7 +658,7 @@ impl EventTypeRecord {
             let Some(ran_at) = seen.ran_at else {
                 continue;
             };
-            // A library of 0.1.2 lists no handlers, so only its answers show since when it has one.
+            // If a receiver lists no handlers, only its answers show since when it has one.
             let without_list = if known.contains(handler) { 0 } else { ran_at };
             let expected_from = expected_from(handler).unwrap_or(without_list);
             for (names, events) in &other.answers {

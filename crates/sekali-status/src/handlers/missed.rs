@@ -25,8 +25,7 @@ pub struct MissedPeriod {
     pub event_type: String,
     /// The handler's name.
     pub handler: String,
-    /// When the first of them arrived, in milliseconds UTC. `None` if an earlier release noticed
-    /// it.
+    /// When the first of them arrived, in milliseconds UTC. `None` if that was not recorded.
     pub since: Option<i64>,
     /// When the last of them ran.
     pub until: i64,

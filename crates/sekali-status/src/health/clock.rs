@@ -33,8 +33,7 @@ impl HealthFacts {
         };
 
         // Use the latest offset that a node has measured in the direction of the rejection. There
-        // may be none, because a node of an earlier release reports no offset, and neither does a
-        // node that has just started.
+        // may be none, because a node that has just started reports no offset.
         let reports = self.nodes.all.iter().map(|node| &node.report);
         let measured = reports
             .filter_map(|node| Some((node, node.clock_offsets.get(&problem.subject)?)))

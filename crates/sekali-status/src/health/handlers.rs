@@ -10,8 +10,7 @@ use crate::watch::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
 const MAX_NAMED_TYPES: usize = 5;
-/// How long a period from an earlier release is reported. That release did not record replays, so
-/// the period may be repaired already.
+/// How long a period is reported that was stored without its replays. It may be repaired already.
 const OLD_PERIOD_LASTS_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The applications that share a destination's id. Only `forward` can have several.

@@ -284,7 +284,7 @@ impl HealthFacts {
                 .iter()
                 .filter(|line| line.source == *source.id);
             by_handlers.extend(handlers.flat_map(|line| line.types.clone()));
-            // A library of 0.1.2 lists no handlers, but its answers name their patterns.
+            // A receiver need not list its handlers, but its answers name their patterns.
             let unmatched = application
                 .unmatched
                 .iter()

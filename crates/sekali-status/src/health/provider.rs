@@ -40,8 +40,6 @@ pub(super) async fn read<'s>(
 ) -> Result<Vec<ProviderFacts<'s>>> {
     let mut all = Vec::new();
     for source in &settings.sources {
-        // Roles from an earlier release lack the newer tables, and must still get the other
-        // problems.
         let (jobs, dismissed) = read_jobs(store, source).await?;
         let mut facts = ProviderFacts {
             source,

@@ -1,8 +1,8 @@
 //! Detects problems with the receiver itself: whether a server runs, can store deliveries, and has
 //! loaded its config file.
 //!
-//! If evidence is missing for a harmless reason, such as an older node that does not report, that
-//! is only a note.
+//! If evidence is missing for a harmless reason, such as an embedded engine that does not report,
+//! that is only a note.
 
 use sekali_db::Store;
 use sekali_db::error::{DbErrorKind, Error};

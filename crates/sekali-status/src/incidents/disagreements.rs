@@ -186,7 +186,7 @@ fn merge(
     periods
 }
 
-/// A node's report, and for how long it held. Nodes of earlier releases report no settings.
+/// A node's report, and for how long it held.
 struct Lifetime {
     report: NodeReport,
     seen_at: i64,

@@ -262,8 +262,8 @@ impl<'a> RowReader<'a> {
                     .any(|text| self.repeats_private(text))
                 || (has_private && self.table.has_opaque_writes && value != written);
 
-            // The origin gives no value if the column was mapped later, or an earlier release
-            // recorded only the entity's last event.
+            // The origin gives no value if the column was mapped later, or only the entity's last
+            // event was recorded.
             let event = self.origin_event(&column);
             let is_unset = cell == Cell::Keep
                 && !has_other_writers

@@ -1,10 +1,10 @@
 //! Computes the result of each event: done, nothing to do, late, waiting, retrying or failed.
 //!
 //! An event's stored status covers only its apply transaction, so it is `processed` even while its
-//! handlers still fail. The result also covers what came after. It is never stored, so old nodes
-//! and operators' commands cannot leave it stale. Instead, [`fill_results`] reads the event's
-//! attempts and messages, and one pure function in `parts` decides from those and the event's row.
-//! Every query that returns events calls it, so commands, the API and the console cannot disagree.
+//! handlers still fail. The result also covers what came after. It is never stored, so operators'
+//! commands cannot leave it stale. Instead, [`fill_results`] reads the event's attempts and
+//! messages, and one pure function in `parts` decides from those and the event's row. Every query
+//! that returns events calls it, so commands, the API and the console cannot disagree.
 //!
 //! The price is that SQL cannot filter by result. Lists find unfinished results through the queues
 //! (see `unfinished`), and the others by a bounded scan. A retry of an event queues whichever of

@@ -67,8 +67,7 @@ pub(crate) struct TypeCount {
     pub(crate) last_at: i64,
     /// How many of them `reconcile` has filled in.
     filled: i64,
-    /// The time of the first one that came as a webhook, in milliseconds UTC.
-    /// Older releases count without it.
+    /// The time of the first one that came as a webhook, in milliseconds UTC. Old counts lack it.
     first_webhook_at: Option<i64>,
     /// The `seq` of the newest ones, oldest first.
     newest: Vec<i64>,

@@ -5,9 +5,6 @@
 //! it. The price is that it does not see every event of a busy source, nor one that commits after a
 //! round has passed its `seq`.
 
-// A node of 0.1.2 records no shapes. While one runs beside newer nodes, it may be the one that
-// samples the events, so a changed shape may go unreported.
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

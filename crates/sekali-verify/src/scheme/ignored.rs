@@ -1,6 +1,6 @@
 //! Finds the keys of a scheme that nothing enforces.
 //!
-//! They are warnings and not errors, because earlier releases accepted them.
+//! They are warnings and not errors, because a file with such a key still verifies its requests.
 
 use super::method::MethodKeys;
 use super::{KeyForm, RequestField, Scheme, SigningMethod, TextRules, TokenRules};

@@ -128,7 +128,7 @@ final class Receipts
         return $this->store->run($sql, [Calls::PENDING])->rowCount();
     }
 
-    /** Libraries of 0.1.2 read a receipt too, so it gets no further field. */
+    /** Every library reads a receipt, so it gets no further field. */
     private static function write(Outcome $outcome): string
     {
         $stored = ['ran' => $outcome->ran, 'late' => $outcome->late, 'response' => $outcome->response];

@@ -35,7 +35,7 @@ module Sekali
 
     def names = ran + late
 
-    # Libraries of 0.1.2 fail if a receipt has any further field.
+    # Every library reads a receipt, so it gets no further field.
     def to_receipt = JSON.generate({ ran:, late:, response: nil }, ascii_only: true)
 
     def to_h = { ran:, late:, missed:, skipped:, tasks:, duplicate: }

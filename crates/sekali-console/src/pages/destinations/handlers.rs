@@ -15,7 +15,7 @@ pub(super) fn tables(overview: &HandlerOverview) -> Markup {
         p.about {
             @match overview.listed_at {
                 Some(listed_at) => { "The application last listed its handlers " (at(listed_at)) "." }
-                None => "The application has not listed its handlers, so only those that its answers named are shown. A library of 0.1.2 never lists them.",
+                None => "The application has not listed its handlers, so only those that its answers named are shown.",
             }
         }
         @if !unmatched.is_empty() {

@@ -1,8 +1,8 @@
 //! The two exceptions that presets make to what counts as a new event.
 //!
 //! - **Former ids.** If a provider gives distinct events the same id, its preset appends `@` and a
-//!   suffix. An earlier release may have stored an event without that suffix. A retry of that event
-//!   must still be a duplicate, although its id looks new.
+//!   suffix. An imported key lacks that suffix, and so does an event from before the preset had it.
+//!   A retry of that event must still be a duplicate, although its id looks new.
 //! - **Bodies that repeat by design.** Some providers send the same body for distinct events.
 //!   Those must not be refused as replays.
 
@@ -23,8 +23,8 @@ use super::known::{ExistingEvent, OriginalEvent, find_by_replay_key, find_known,
 /// Gives a delivery its former id if an event with the same type and content is stored under that
 /// id.
 ///
-/// Example: an earlier release stored Shopify's event `e1`, of the type `orders/create`. Its retry
-/// is identified as `e1@orders/create:7`. It gets the id `e1` back, and is a duplicate.
+/// Example: the inbox has Shopify's event `e1`, of the type `orders/create`. Its retry is
+/// identified as `e1@orders/create:7`. It gets the id `e1` back, and is a duplicate.
 /// `e1@orders/paid:7` has another type, so it keeps its id.
 pub(super) async fn restore_former_ids<'d>(
     conn: &mut Conn<'_>,
@@ -58,8 +58,8 @@ pub(super) async fn restore_former_ids<'d>(
 fn candidate_ids(deliveries: &[Delivery]) -> Vec<(usize, String)> {
     let mut candidates = Vec::new();
     for (index, delivery) in deliveries.iter().enumerate() {
-        // An id with two suffixes got them in different releases, so `a@b@c` has the former ids
-        // `a@b` and `a`.
+        // An id with two suffixes got them one after the other, so `a@b@c` has the former ids `a@b`
+        // and `a`.
         let former_ids = successors(delivery.former_id(), |id| Some(id.rsplit_once('@')?.0));
         for id in former_ids.take(2) {
             candidates.push((index, id.to_owned()));

@@ -10,10 +10,10 @@
 //! | the origins stored with the row       | a shared row                                                               |
 //! | the entity's newer events, read again | any row, if the event is late. See [`newer_events`](super::newer_events)   |
 //!
-//! Every write is recorded with the event's entity, because nodes of older releases know no other
-//! order. A write to a shared row is recorded with that row too. An *entity-only* write is one that
-//! no shared row has recorded: a write to an own row, a write by an older node, or a write by a
-//! handler or by statements that name no row.
+//! Every write is recorded with the event's entity, because handlers and statements without a key
+//! have no other order. A write to a shared row is recorded with that row too. An *entity-only*
+//! write is one that no shared row has recorded: a write to an own row, or a write by a handler or
+//! by statements that name no row.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;

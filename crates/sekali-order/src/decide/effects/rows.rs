@@ -363,11 +363,11 @@ impl<'a, 's> EffectDecider<'a, 's> {
     /// Adds to a row's origins what the entity's later events wrote while this event waited for a
     /// row.
     ///
-    /// This is for effects with `order = "none"`, where the later arrival wins. A node of an older
-    /// release records no origins for such a write, so they are restored from the stored events.
+    /// This is for effects with `order = "none"`, where the later arrival wins. An old database may
+    /// have no origins for such a write, so they are restored from the stored events.
     ///
-    /// Example: `e1` waits for a row. `e2` arrives later, and an older node applies it.
-    /// The retried `e1` must not overwrite `e2`.
+    /// Example: `e1` waits for a row. `e2` arrives later, and is applied. The retried `e1` must not
+    /// overwrite `e2`.
     fn record_arrivals_during_wait(&mut self, id: &RowId) -> Result<()> {
         if !self.event.has_waited_for_row {
             return Ok(());

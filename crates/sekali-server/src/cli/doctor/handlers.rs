@@ -18,7 +18,7 @@ pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<Do
     if overview.listed_at.is_none() && has_answered {
         findings.push(passed(format!(
             "{id} has not listed its handlers, so Sekali knows only the handlers that were \
-             named in answers to events; version 0.1.2 of the library never sends a list"
+             named in answers to events"
         )));
     } else if overview.listed_at.is_some() && overview.handlers.is_empty() {
         findings.push(warned(

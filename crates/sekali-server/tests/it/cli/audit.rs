@@ -38,7 +38,7 @@ fn changes_are_recorded_and_refused_ones_are_not(store: &TestStore) {
     );
     run("events redrive e").assert(4, "already queued");
     run("events redrive e --dry-run").assert(0, "would");
-    run("destinations pause jobs --reason moving").assert(0, "paused");
+    run("destinations pause jobs --because moving").assert(0, "paused");
     run("prune").assert(0, "");
     let token = run("token create bob").out;
     assert_eq!(

@@ -302,8 +302,8 @@ impl Transaction for ReadStats {
 /// Returns the types of which a source has received a webhook, each with the time of the first, in
 /// milliseconds UTC.
 ///
-/// The counts outlive pruning. There is no time if an older release has counted the first event,
-/// which may also have been filled in.
+/// The counts outlive pruning. There is no time if the first event was counted without one, which
+/// may also have been filled in.
 pub async fn first_webhooks(store: &Store, source: &str) -> Result<BTreeMap<String, Option<i64>>> {
     let mut all_stats = AllEventTypeStats::read(store, Vec::new()).await?;
     let stats = all_stats.by_source.remove(source).unwrap_or_default();

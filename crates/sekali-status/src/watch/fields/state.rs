@@ -69,8 +69,7 @@ impl FieldState {
     }
 }
 
-/// Whether events have a field. It is stored as JSON, and older nodes could not read an additional
-/// variant.
+/// Whether events have a field. It is stored as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum FieldPresence {

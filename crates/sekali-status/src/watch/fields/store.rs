@@ -17,8 +17,6 @@ pub(super) type TypeKey = (String, String);
 pub(super) type FieldStates = BTreeMap<String, FieldState>;
 
 /// Parses the fields of a row. An unreadable column counts as empty, and is learned again.
-///
-/// Shapes have their own column, because older nodes rewrite `states` with only what they know.
 fn parse(row: &NamedRow<'_>) -> Result<FieldStates, DbError> {
     let states: BTreeMap<String, FieldPresence> =
         serde_json::from_str(&row.get::<String>("states")?).unwrap_or_default();

@@ -15,7 +15,7 @@ module Sekali
     class_option :database, type: :string, aliases: %w[--db], desc: "The database for the tables, if you have several"
 
     def write_migration
-      # The file that Sekali 0.1.4 had users copy has the same name, and creates the same tables.
+      # An application may already have a migration of this name, which creates the same tables.
       existing = self.class.migration_exists?(File.expand_path(db_migrate_path, destination_root), NAME)
       if existing && behavior == :invoke
         say_status :exist, relative_to_original_destination_root(existing), :blue
