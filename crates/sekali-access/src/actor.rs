@@ -27,6 +27,7 @@ pub struct Actor {
     pub why: Option<String>,
     /// The request's idempotency key, if it has one.
     pub request: Option<RequestKey>,
+    is_command_line: bool,
 }
 
 impl Actor {
@@ -36,17 +37,21 @@ impl Actor {
             person,
             why: None,
             request: None,
+            is_command_line: false,
         }
     }
 
     /// Creates the actor for a command.
     pub fn command_line(login: &str) -> Self {
-        Self::new(Person {
+        let person = Person {
             token_id: String::new(),
-            // MySQL's column holds 255 characters.
-            name: format!("{login:.200} (command line)"),
+            name: login.to_owned(),
             role: Role::Operator,
-        })
+        };
+        Self {
+            is_command_line: true,
+            ..Self::new(person)
+        }
     }
 
     /// Sets the reason.
@@ -115,8 +120,13 @@ impl Actor {
     }
 
     fn entry(&self, action: &'static str, subject: &str) -> AuditEntry {
+        let mut person = self.person.clone();
+        if self.is_command_line {
+            // MySQL's column holds 255 characters.
+            person.name = format!("{:.200} (command line)", person.name);
+        }
         AuditEntry {
-            person: self.person.clone(),
+            person,
             action,
             subject: subject.to_owned(),
             why: self.why.clone(),
