@@ -1,8 +1,8 @@
 //! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about
 //! events. No delivery passes through here.
 //!
-//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`], [`incidents`]
-//!   and [`findings`] collect its evidence.
+//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`], [`incidents`],
+//!   [`findings`] and [`ordered_names`] collect its evidence.
 //! - [`idle`] tells a node when it need not look for problems, because nothing has changed.
 //! - [`reports`] and [`customers`] read what is stored, and [`display`] prepares it for people.
 //!
@@ -20,7 +20,8 @@
 //! health
 //! customers handlers idle incidents
 //! display nodes watch
-//! findings matching outages reports
+//! findings matching ordered_names outages reports
+//! json_column
 //! ```
 
 pub mod customers;

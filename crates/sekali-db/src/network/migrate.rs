@@ -306,8 +306,9 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
     Ok(())
 }
 
-/// Changes the columns of a busy table, as [`alter_with_retries`] does on PostgreSQL. An index build is
-/// not run this way, because it locks the table at its end, and a timeout would discard the build.
+/// Changes the columns of a busy table, as [`alter_with_retries`] does on PostgreSQL. An index
+/// build is not run this way, because it locks the table at its end, and a timeout would discard
+/// the build.
 async fn alter_columns_with_retries(
     db: &mut MySqlConnection,
     statement: &'static str,

@@ -2,7 +2,7 @@
 //! cloud provider.
 
 mod costs;
-mod logins;
+pub(crate) mod logins;
 mod open_transactions;
 mod poolers;
 mod schemas;

@@ -64,7 +64,7 @@ async fn a_price_returns_in_every_revision_and_only_the_fourth_has_its_entity() 
 #[tokio::test]
 async fn a_former_id_makes_a_duplicate_of_a_retry_but_not_of_a_later_change() {
     for former in ["hash:body", "{hash:body}@{header:shopify-topic}"] {
-        let rig = Rig::start(&shop(&format!("map.event_id = '{former}'"))).await;
+        let rig = Rig::start(&shop(&format!("revision = 1\nmap.event_id = '{former}'"))).await;
         apply(&rig, change(&rig, 1, 20)).await;
         apply(&rig, change(&rig, 3, 15)).await;
         let rig = rig

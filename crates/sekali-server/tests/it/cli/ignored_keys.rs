@@ -335,7 +335,10 @@ fn an_own_scheme_is_warned_of_an_unsigned_hash_or_tenant() {
         assert_eq!(unsigned(&[SOURCE, &scope, &covering]), "");
     }
     assert_eq!(unsigned(&[SOURCE, "map.scope = '/account'", HMAC]), "");
-    assert_eq!(unsigned(&[&STRIPE.replace("stripe", "shopify")]), "");
+    assert_eq!(
+        unsigned(&[&STRIPE.replace("stripe", "shopify"), "revision = 4"]),
+        ""
+    );
 
     let message = "[[source.scheme]]\nalgorithm = 'hmac_sha256'\nmessage.components = ['@query']";
     assert_has(

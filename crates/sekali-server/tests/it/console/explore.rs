@@ -354,6 +354,6 @@ fn a_tenant_s_entities_are_listed() {
 
     assert_eq!(table_rows(&page(""), "Recently changed").len(), 2);
     assert_has(&page("source=orders"), "If this source has tenants");
-    assert_has(&page("source=orders&tenant=shop-1"), ">By type and id<");
+    assert_has(&page("source=orders&scope=shop-1"), ">By type and id<");
     assert_has(&page("scope=shop-2"), "that matches");
 }

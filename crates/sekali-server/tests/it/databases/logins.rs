@@ -52,17 +52,7 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
     let encrypted = receiver(&url.replace("sslmode=disable", "ssl=true"), "");
     assert_has(&encrypted.fails(&["check"]), "server does not support TLS");
 
-    let (folder, port) = server.stop("INT");
-    let install = format!(
-        "cp {TLS}/server.pem server.crt && cp {TLS}/server.key.pem server.key && chmod 600 server.key && \
-         chown --reference=. server.crt server.key && echo 'hostssl all all 127.0.0.1/32 trust' > pg_hba.conf"
-    );
-    sekali_testkit::run(
-        Command::new("sh")
-            .args(["-c", &install])
-            .current_dir(folder.path().join("data")),
-    );
-    let server = Postgres::resume(folder, port, &["ssl=on"]);
+    let server = restart_with_tls(server);
     for mode in [
         "allow",
         "prefer",
@@ -141,4 +131,19 @@ fn a_server_that_is_durable_in_another_way_is_accepted_on_mariadb() {
         "store.durable_without = [\"innodb_doublewrite\"]",
     );
     receiver(&url, &one.replace(']', ", 'innodb_doublewrite']")).succeeds(&["check"]);
+}
+
+/// Restarts a server so that it accepts only encrypted connections.
+pub(crate) fn restart_with_tls(server: Postgres) -> Postgres {
+    let (folder, port) = server.stop("INT");
+    let install = format!(
+        "cp {TLS}/server.pem server.crt && cp {TLS}/server.key.pem server.key && chmod 600 server.key && \
+         chown --reference=. server.crt server.key && echo 'hostssl all all 127.0.0.1/32 trust' > pg_hba.conf"
+    );
+    sekali_testkit::run(
+        Command::new("sh")
+            .args(["-c", &install])
+            .current_dir(folder.path().join("data")),
+    );
+    Postgres::resume(folder, port, &["ssl=on"])
 }

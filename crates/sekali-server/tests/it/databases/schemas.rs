@@ -154,6 +154,7 @@ fn a_platforms_public_roles_get_no_rights_on_postgres() {
     assert_eq!(store.query(OPEN), "orders runs");
 
     let start = Start::new("");
+    std::fs::remove_file(start.folder.path().join("schema.sql")).unwrap();
     start.succeeds(&[
         "init",
         "new.toml",

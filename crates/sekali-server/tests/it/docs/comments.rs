@@ -22,7 +22,7 @@ const CHECKED: [&str; 10] = [
 ];
 
 /// The parts of those that are generated, that users copy, or that stand in for users' code.
-const EXEMPT: [&str; 8] = [
+const EXEMPT: [&str; 10] = [
     "bench/peers",
     "crates/sekali-node/src/config.default.toml",
     "crates/sekali-server/tests/it/snapshots",
@@ -31,6 +31,8 @@ const EXEMPT: [&str; 8] = [
     "crates/sekali-setup/templates",
     "crates/sekali-sources/src/objects/stripe-thin.toml",
     "crates/sekali-verify/testdata",
+    "libraries/conformance/copied/go",
+    "libraries/conformance/copied/rails",
 ];
 
 #[test]

@@ -88,7 +88,7 @@ fn only_a_status_that_the_signed_code_contradicts_is_a_dead_letter() {
 
 #[test]
 fn the_genuine_event_keeps_its_id() {
-    let config = format!("revision = 3\nmap.event_id = '/transaction_id'{UPSERT}");
+    let config = format!("map.event_id = '/transaction_id'{UPSERT}");
     let server = start(&[preset("midtrans")], &config).serve();
     let settlement = status("settlement", "accept");
     assert_eq!(notify(&server, "o", "201", &settlement), "dead_letter");

@@ -50,7 +50,7 @@ fn check_warns_of_an_effect_that_must_not_run_twice() {
 
 #[test]
 fn an_effect_for_uninstalls_gets_a_warning_and_still_passes_strict() {
-    let effect = "revision = 4\n[[source.effect]]\nkind = 'sql'\nno_row = 'skip'\nwhen = ['app/uninstalled']\n\
+    let effect = "[[source.effect]]\nkind = 'sql'\nno_row = 'skip'\nwhen = ['app/uninstalled']\n\
         order = 'none'\nstatements = ['delete from orders']";
     let printed = start(&[preset("shopify")], effect).succeeds(&["check", "--strict"]);
     assert_has(&printed, "may run twice for app/uninstalled");

@@ -187,11 +187,14 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
     }
 
     store.wait_applied();
-    eventually("all but held messages are sent", || {
-        let pending = "select count(*) from webhook_outbox \
-            where processing_status in ('received', 'processing', 'failed') and held_for is null";
-        store.query(pending) == "0"
-    });
+    eventually(
+        "the messages are sent, except to the application that is down",
+        || {
+            let pending = "select count(*) from webhook_outbox \
+            where processing_status in ('received', 'processing', 'failed') and destination <> 'mirrors'";
+            store.query(pending) == "0"
+        },
+    );
     let compressed = "select count(*) from webhook_payloads where encoding = 'zstd'";
     assert_eq!(store.query(compressed), "1");
     let large = format!(r#"{{"id":"large","text":"{}"}}"#, "long ".repeat(1000));
@@ -213,6 +216,11 @@ pub(crate) fn upgraded_config(release: &str) -> String {
     } else {
         kept.replace("preset = ", "revision = 1\npreset = ")
     };
+    let percent = "forward.header_encoding = \"percent\"";
+    let kept = kept.replace(
+        percent,
+        &format!("{percent}\nforward.idempotency_key = \"event_id\""),
+    );
     format!("edition = 2\n{kept}")
 }
 

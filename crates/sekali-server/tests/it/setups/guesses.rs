@@ -168,6 +168,11 @@ fn an_older_revision_is_marked_only_if_it_concerns_the_table() {
             "create table orders (id text primary key, currency text)",
         );
         setup.configure(preset, "");
+        let config = setup.folder.read("sekali.toml");
+        setup.write(
+            "sekali.toml",
+            &config.replace("revision = 4", "revision = 3"),
+        );
         assert_eq!(
             setup
                 .init("--add --table orders")

@@ -89,7 +89,6 @@ fn of_tables_and_grants_on_postgres() {
     transcript.start().succeeds(&["migrate"]);
     transcript.run_sql("restrict.sql");
     let as_receiver = store.url.replace("//postgres@", "//snapshot_receiver@");
-    let as_receiver = as_receiver.replace("sslmode=disable", "channel_binding=prefer");
     transcript.edit_config(&store.url, &as_receiver);
     transcript.run_both("check");
     strict_checks(&mut transcript);
@@ -115,6 +114,21 @@ fn of_schemas_on_postgres() {
     transcript.run_both("check");
     // Its other lines are about the settings of the shared server.
     transcript.run_filtered("doctor", &["]"]);
+    transcript.assert();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn of_tls_on_postgres() {
+    let server = sekali_testkit::postgres::Postgres::start(&[]);
+    let url = server
+        .database()
+        .replace("sslmode=disable", "channel_binding=require");
+    let _server = crate::databases::logins::restart_with_tls(server);
+    let mut store = TestStore::sqlite();
+    store.settings = format!("url = {url:?}\nallow_unsafe_durability = true");
+    let mut transcript = Transcript::of("postgres-tls", &store);
+    transcript.run_filtered("check", &["database_tls"]);
     transcript.assert();
 }
 

@@ -14,7 +14,7 @@ on_each_store! {
 /// and `:p`.
 fn unordered(statement: &str, kind: &str) -> String {
     format!(
-        "{SOURCE}[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = [\"{statement}\"]\n\
+        "{SOURCE}[[source.effect]]\nkind = 'sql'\norder = 'none'\nno_row = 'skip'\nstatements = [\"{statement}\"]\n\
          parameters = {{ id = '/id', p = {{ from = '/p', type = '{kind}' }} }}"
     )
 }

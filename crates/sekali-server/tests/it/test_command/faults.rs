@@ -51,7 +51,7 @@ fn a_late_update_is_shown_by_its_two_events(store: &TestStore) {
         "A: e1 (subscription), e4 (subscription)\n",
         "B: e4 (subscription), e1 (subscription)\n",
         r#"users (name = "a"): status is "canceled" after A, and "active" after B"#,
-        "written by: update users (sekali.toml:14)\n",
+        "written by: update users (sekali.toml:16)\n",
         r#"remedy: write order = "latest_wins""#,
         "note: no effect matches: e3 (other)\n",
     ];
@@ -79,7 +79,7 @@ fn a_credit_before_its_customer_is_lost(store: &TestStore) {
     bench
         .file(
             "sekali.toml",
-            format!("{SOURCE}{CREATE}{CREDIT}no_row = \"wait\"\n"),
+            format!("{SOURCE}{CREATE}{CREDIT}").replace("skip", "wait"),
         )
         .test(&[])
         .expect(0, &[]);
@@ -204,7 +204,7 @@ fn lost_events_are_faults() {
     ]);
     let (store, config) = (
         TestStore::sqlite(),
-        format!("{SOURCE}{CREATE}{CREDIT}no_row = \"wait\"\n"),
+        format!("{SOURCE}{CREATE}{CREDIT}").replace("skip", "wait"),
     );
     let bench = Bench::new(
         &store,

@@ -155,7 +155,7 @@ async fn start(url: &str, edition: Option<i64>) -> Result<Engine> {
     let config = serde_json::json!({
         "id": "old", "edition": edition, "unsigned": true, "map": { "event_id": "/id" },
         "effect": [{
-            "kind": "sql",
+            "kind": "sql", "order": "none",
             "statements": ["insert into applied (id) values (:id)"],
             "parameters": { "id": "event:id" },
         }],
