@@ -48,7 +48,7 @@
 //! store losses
 //! direct foreign
 //! network sqlite tables
-//! boxed grants locks sizes
+//! boxed grants locks sizes upgrade
 //! transaction
 //! statement_batch
 //! sql
@@ -100,6 +100,7 @@ mod steps;
 mod store;
 mod tables;
 mod transaction;
+mod upgrade;
 mod value;
 
 pub use catalogue::describe::{Table, TableColumn, UniqueIndex};

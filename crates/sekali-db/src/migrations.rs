@@ -31,12 +31,6 @@
 
 use std::sync::LazyLock;
 
-use crate::error::{Error, Result};
-use crate::settings::Schema;
-
-pub(crate) mod facts;
-pub(crate) mod gate;
-
 include!(concat!(env!("OUT_DIR"), "/migrations.rs"));
 
 /// A change of the schema's version, after which earlier releases cannot start.
@@ -58,28 +52,6 @@ impl Migration {
             to: SCHEMA_VERSION,
         })
     }
-}
-
-/// Returns whether opening a store has to run migrations. Fails if the schema is newer than this
-/// program, or older than `schema` allows.
-pub(crate) fn should_run(schema: Schema, current: usize) -> Result<bool> {
-    let problem = match schema {
-        _ if current > SCHEMA_VERSION => format!(
-            "the schema has version {current}, but this program only supports up to {SCHEMA_VERSION}; upgrade Sekali"
-        ),
-        _ if current == SCHEMA_VERSION => return Ok(false),
-        Schema::Migrate => return Ok(true),
-        Schema::Make => return Ok(current == 0),
-        Schema::Any => return Ok(false),
-        Schema::Expect if current == 0 => {
-            "there are no tables yet; run `sekali serve` or `sekali migrate` to create them"
-                .to_owned()
-        }
-        Schema::Expect => format!(
-            "the schema has version {current}, this program needs {SCHEMA_VERSION}; run `sekali migrate`"
-        ),
-    };
-    Err(Error::Conflict { problem })
 }
 
 /// Returns the names of Sekali's tables and views, which are the same on every database.

@@ -31,7 +31,8 @@ use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
-use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE, facts, should_run};
+use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE};
+use crate::upgrade::{facts, should_run};
 use crate::priority::Priority;
 use crate::settings::{Schema, StoreSettings};
 

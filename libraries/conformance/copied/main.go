@@ -1,5 +1,5 @@
-// The conformance application for the file that show the smallest receiver. The test puts it into that
-// release's example. ../README.md describes the handlers.
+// The conformance application for the smallest receiver in Go. The test puts it into `go/`.
+// ../README.md describes the handlers.
 package main
 
 import (

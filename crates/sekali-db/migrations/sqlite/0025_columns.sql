@@ -1,4 +1,4 @@
--- A column for each fact that was kept in a field with another purpose. `migrations/facts.rs` fills them.
+-- A column for each fact that was kept in a field with another purpose. `upgrade/facts.rs` fills them.
 
 -- A node of an earlier version names this column whenever it stores or claims work. So if one was
 -- missed, it fails, and its senders retry.

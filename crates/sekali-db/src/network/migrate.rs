@@ -11,7 +11,8 @@ use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _
 use super::driver::Driver;
 use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION, facts, should_run};
+use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION};
+use crate::upgrade::{facts, should_run};
 use crate::namespace::private::revoke_public;
 use crate::namespace::{self, qualified};
 use crate::settings::{Schema, StoreSettings};

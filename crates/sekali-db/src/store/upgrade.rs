@@ -11,7 +11,7 @@ use super::{Backend, Store};
 use crate::database::Database;
 use crate::error::{Error, Result};
 use crate::migrations::Migration;
-use crate::migrations::gate::{
+use crate::upgrade::gate::{
     NODES_REPORT_SINCE, ReadOlderNodes, RequireNoEvents, SAME_DEFAULTS_SINCE, nodes_still_run,
 };
 use crate::settings::{Schema, StoreSettings};

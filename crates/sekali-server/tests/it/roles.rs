@@ -317,17 +317,6 @@ fn redrives_and_prunes_keys(db: &RoleDatabase) {
         db.owned("select source from webhook_reconciliations where pruned_until > 0"),
         "orders"
     );
-
-    // The grants of 0.1.1 still prune, with a warning.
-    let name = db.receiver_name().replace("_receiver", "_keeper");
-    db.owned(&format!(
-        "revoke insert on webhook_reconciliations from {name}"
-    ));
-    assert_eq!(hook("f", order("o", 2, "void")).send(&server).status, 202);
-    eventually("the keeper warns", || {
-        keeper.succeeds(&["prune"]).contains("may not record")
-    });
-    assert_eq!(db.owned("select count(*) from webhook_inbox"), "0");
 }
 
 #[test]
@@ -458,18 +447,12 @@ fn erases_a_person(db: &RoleDatabase) {
     );
 }
 
-/// The grants of 0.1.2 store a customer's id and cannot clear it.
-/// The command says so, and a second run with the grant does.
 fn erases_a_customer(db: &RoleDatabase) {
     let with_stripe = |url: &str| {
         let start = configured(url, "");
         let config = start.read("sekali.toml") + customers::STRIPE;
         start.file("sekali.toml", config)
     };
-    let keeper = db.receiver_name().replace("_receiver", "_keeper");
-    db.owned(&format!(
-        "revoke update (customer_id) on webhook_inbox from {keeper}"
-    ));
     let server = with_stripe(&db.receiver).serve();
     let charge = customers::charge("ch_1", "cus_ann");
     customers::send(
@@ -491,17 +474,9 @@ fn erases_a_customer(db: &RoleDatabase) {
     let stored = || {
         db.owned("select count(customer_id) from webhook_inbox where processing_status = 'erased'")
     };
-    assert_has(
-        &start.succeeds(&["events", "erase", "paid", "--yes"]),
-        "the customer id of #1 remains",
-    );
-    assert_has(&start.fails(&erase), "the customer id of #1 remains");
-    assert_eq!(stored(), "1");
-    db.owned(&format!(
-        "grant update (customer_id) on webhook_inbox to {keeper}"
-    ));
     start.succeeds(&erase);
     assert_eq!(stored(), "0");
+    assert_eq!(db.owned("select processing_status from webhook_inbox"), "erased");
 }
 
 #[test]

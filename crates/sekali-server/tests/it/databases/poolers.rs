@@ -25,7 +25,10 @@ fn behind(pooler: &PgBouncer, settings: &str) -> TestStore {
 
 fn assert_nothing_leaked(pooler: &PgBouncer, store: &TestStore) {
     for _ in 0..4 {
-        assert_eq!(postgres::query(&pooler.url(&store.url), LEFTOVERS), "");
+        // PgBouncer refuses the option with which a test's client finds Sekali's schema.
+        let mut client = postgres::client_of(&pooler.url(&store.url));
+        let client = client.env_remove("PGOPTIONS").args(["-c", LEFTOVERS]);
+        assert_eq!(sekali_testkit::run(client), "");
     }
 }
 

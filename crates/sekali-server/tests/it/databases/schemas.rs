@@ -154,7 +154,6 @@ fn a_platforms_public_roles_get_no_rights_on_postgres() {
     assert_eq!(store.query(OPEN), "orders runs");
 
     let start = Start::new("");
-    std::fs::remove_file(start.folder.path().join("schema.sql")).unwrap();
     start.succeeds(&[
         "init",
         "new.toml",
@@ -165,7 +164,7 @@ fn a_platforms_public_roles_get_no_rights_on_postgres() {
         "--table",
         "customers",
     ]);
-    store.run(&start.read("schema.sql"));
+    store.run(&start.read("new.sql"));
     assert_eq!(store.query("table customers"), "");
     assert_eq!(store.query(OPEN), "orders runs");
 }

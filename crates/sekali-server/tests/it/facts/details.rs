@@ -57,7 +57,7 @@ fn a_wait_that_ran_out_differs_from_a_refused_row(store: &TestStore) {
         "2"
     );
 
-    // An old node ends another attempt with the same reason, and leaves the detail.
+    // Another attempt ends with the same reason, and leaves the detail.
     store.run("update webhook_inbox set processed_at = processed_at + 1 where event_id = 'old'");
     assert_eq!(codes(&server, "old"), json!(["constraint", null]));
     // Erasing hides the event's id.

@@ -178,7 +178,7 @@ fn a_replay_and_a_rebuild_run_nothing_else_for_that_state() {
     settle(&store);
     shop.assert_well();
 
-    // A node of 0.1.4 sends what it takes for an imported object only to `latest` handlers.
+    // It is stored like an imported object.
     let shown = shop.json("events list --id (import)");
     let id = shown[0]["event_id"].as_str().unwrap();
     let headers = &shop.json(&format!("events show {id}"))["headers"];

@@ -173,6 +173,6 @@ pub(super) fn config_at(port: u16, route: Route, source: &str) -> String {
 pub(crate) fn settle(store: &TestStore) {
     store.wait_applied();
     let pending = "select count(*) from webhook_outbox \
-                   where processing_status in ('received', 'processing', 'failed')";
-    eventually("no message is pending", || store.query(pending) == "0");
+                   where processing_status in ('received', 'processing', 'failed') and held_for is null";
+    eventually("no message is pending, unless it is held", || store.query(pending) == "0");
 }

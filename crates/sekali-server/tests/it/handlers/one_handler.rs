@@ -232,7 +232,7 @@ fn a_forced_replay_under_an_old_library_counts_as_a_run() {
         shop.write("deployed", "each shop pay paid\neach shop bonus paid");
         assert_eq!(shop.run("events replay forced --force").0, 0);
         settle(&store);
-        // A library of 0.1.2 leaves the first receipt as it was.
+        // An old receipt does not have the handlers of a replay.
         let outcome = json!({ "ran": ["pay"], "late": [], "response": null });
         let reset = format!(
             "update sekali_receipts set outcome = '{outcome}' where id in ('{first}') returning id"

@@ -51,7 +51,7 @@ pub(super) fn config(port: u16) -> String {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stack(pub(super) Language, pub(super) &'static str);
 
-/// The name of the stacks that have no library, but the files that users copied from 0.1.4.
+/// The name of the stacks that have no library, but the smallest receiver.
 pub(super) const COPIED: &str = "copied";
 
 impl Stack {

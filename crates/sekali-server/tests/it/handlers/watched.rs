@@ -1,5 +1,4 @@
-//! `status` names handlers that are missing or misplaced, also if the library is of 0.1.2 and lists
-//! none.
+//! `status` names handlers that are missing or misplaced, also if the receiver lists none.
 
 use serde_json::{Value, json};
 

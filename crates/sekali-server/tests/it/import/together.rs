@@ -1,4 +1,4 @@
-//! Imports together with late and waiting events, rebuilds, erasures, pruning and older nodes.
+//! Imports together with late and waiting events, rebuilds, erasures and pruning.
 
 use serde_json::json;
 

@@ -80,7 +80,7 @@ fn a_number_parameter_needs_a_column_of_numbers(store: &TestStore) {
     let mismatched = check("id = :id", "integer");
     match store.kind {
         Some(Kind::MySql(_)) => assert_has(
-            // A file that passed `--strict` in 0.1.1 still does.
+            // Plain `--strict` does not fail for it.
             &mismatched.succeeds(&["check", "--strict"]),
             "orders.id holds text and :id is a number",
         ),

@@ -114,7 +114,7 @@ fn no_redrive_replay_or_rebuild_runs_it() {
         "contradicts the signed /status_code",
     );
 
-    // An old node takes it for genuine.
+    // It was stored before its preset had the check.
     server.edit("update webhook_inbox set processing_status = 'processed', status_reason = null, attempts = 1, next_attempt_at = null where seq = 2");
     assert_has(
         &commands.succeeds(&["rebuild", "orders"]),

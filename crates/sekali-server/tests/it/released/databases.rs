@@ -11,7 +11,7 @@ use super::upgrade::orders_with_edition;
 use super::{released, rows};
 use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
-use crate::handlers::model::Model;
+use crate::handlers::model::{Model, settle};
 use crate::support::{
     Application, CA, Kind, ORDERS_SECRET, Server, Start, TestStore, assert_has, eventually, hook,
     on_each_store, order,
@@ -160,10 +160,11 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
     load(release, store);
     let application = Application::start(Duration::ZERO);
     let mailer = Application::start(Duration::ZERO);
-    let handlers = Model::start();
+    let (handlers, mirrors) = (Model::start(), Model::start());
     let config = config(release, &application)
         .replace(":8001", &format!(":{}", mailer.port()))
-        .replace(":8002", &format!(":{}", handlers.port()));
+        .replace(":8002", &format!(":{}", handlers.port()))
+        .replace(":8003", &format!(":{}", mirrors.port()));
 
     // It starts although `notes` lacks a column, because the effect once fitted.
     // Workers would postpone the events.
@@ -186,15 +187,7 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
         assert_eq!(state(&server, id), ["dead_letter", "constraint"]);
     }
 
-    store.wait_applied();
-    eventually(
-        "the messages are sent, except to the application that is down",
-        || {
-            let pending = "select count(*) from webhook_outbox \
-            where processing_status in ('received', 'processing', 'failed') and destination <> 'mirrors'";
-            store.query(pending) == "0"
-        },
-    );
+    settle(store);
     let compressed = "select count(*) from webhook_payloads where encoding = 'zstd'";
     assert_eq!(store.query(compressed), "1");
     let large = format!(r#"{{"id":"large","text":"{}"}}"#, "long ".repeat(1000));

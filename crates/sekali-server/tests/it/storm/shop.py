@@ -1,7 +1,7 @@
 """An application with right and faulty handlers. Each event type has its own, so a storm's events choose the fault.
 
 Usage: shop.py PORT DATABASE. The file `requests` gets the action and type of each request. The file `old` makes it
-refuse actions as a library of 0.1.2 does. The file `watchful` makes it report a write beside the transaction, as the
+refuse actions as the smallest receiver does. The file `watchful` makes it report a write beside the transaction, as the
 TypeScript library does.
 """
 

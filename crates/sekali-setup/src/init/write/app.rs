@@ -358,8 +358,14 @@ impl Project {
         let may_be_postgres = drizzle.is_none_or(|drizzle| drizzle.dialect() == "postgresql");
         if has_open_tables && may_be_postgres {
             files.push(files::private_script(framework, application, source));
+            // `psql` knows neither SQLAlchemy's name of the driver, nor Prisma's parameter.
+            let url = match framework {
+                Framework::Fastapi => "postgresql://${DATABASE_URL#*://}",
+                Framework::Nextjs => "${DATABASE_URL%?schema=public}",
+                _ => "$DATABASE_URL",
+            };
             steps.push(format!(
-                "psql \"$DATABASE_URL\" -f {}     # only on PostgreSQL: closes the new tables to a \
+                "psql \"{url}\" -f {}     # only on PostgreSQL: closes the new tables to a \
                  platform's public API",
                 files::PRIVATE_SCRIPT
             ));

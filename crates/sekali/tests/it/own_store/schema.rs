@@ -150,7 +150,7 @@ impl TestDatabase {
             }
             "postgres" => {
                 "select table_name, column_name || case is_nullable when 'YES' then '?' else '' end \
-                 from information_schema.columns where table_schema = 'public' order by table_name, ordinal_position"
+                 from information_schema.columns where table_schema = 'sekali' order by table_name, ordinal_position"
             }
             _ => {
                 "select table_name, concat(column_name, case is_nullable when 'YES' then '?' else '' end) \

@@ -1,5 +1,5 @@
-//! The files for Go and Rails that users copied from 0.1.4 keep working, and their tables serve the
-//! libraries. They have only `each`, `latest`, `Wait` and `Reject`.
+//! The smallest receivers, for Go and Rails, work, and their tables serve the libraries. They have
+//! only `each`, `latest`, `Wait` and `Reject`.
 
 use sekali_testkit::proxy::{Fault, Proxy};
 use serde_json::{Value, json};
