@@ -32,9 +32,9 @@ use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
 use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE};
-use crate::upgrade::{facts, should_run};
 use crate::priority::Priority;
 use crate::settings::{Schema, StoreSettings};
+use crate::upgrade::{facts, should_run};
 
 pub(crate) mod backup;
 mod checkpoint;

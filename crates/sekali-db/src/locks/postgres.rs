@@ -97,9 +97,12 @@ pub(super) async fn awaited(
                 _ => LockScope::Other,
             };
             let statement = row.get::<Option<String>>("statement_text")?;
-            let is_own_table = statement.as_deref().is_some_and(names_own_table);
+            let table = row.get::<Option<String>>("table_name")?;
+            // The session may have gone on to its next statement since its locks were read.
+            let mut texts = statement.iter().chain(&table);
+            let is_own_table = texts.any(|text| names_own_table(text));
             let holder = row.get::<Option<i64>>("holder")?;
-            Ok((!is_own_table).then_some((scope, row.get("table_name")?, holder)))
+            Ok((!is_own_table).then_some((scope, table, holder)))
         })
         .await?;
     let Some((scope, table, holder)) = waiting.flatten() else {

@@ -12,10 +12,10 @@ use super::driver::Driver;
 use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::migrations::{self, MYSQL, POSTGRES, SCHEMA_VERSION};
-use crate::upgrade::{facts, should_run};
 use crate::namespace::private::revoke_public;
 use crate::namespace::{self, qualified};
 use crate::settings::{Schema, StoreSettings};
+use crate::upgrade::{facts, should_run};
 
 /// Marks a migration whose statements run separately, outside a transaction. Each must be safe to
 /// repeat. Such a migration changes the indexes of a large table without blocking other sessions.

@@ -19,11 +19,11 @@ use super::{NetworkStore, migrate, pooler};
 use crate::database::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::migrations::Migration;
-use crate::upgrade::should_run;
 use crate::session::SessionSettings;
 use crate::session::durability::Durability;
 use crate::session::server_traits::ServerTraits;
 use crate::settings::{OtherTables, Pooler, StoreSettings};
+use crate::upgrade::should_run;
 
 /// The size of admission's pool. More connections would make batches smaller without making them
 /// cheaper.

@@ -11,11 +11,11 @@ use super::{Backend, Store};
 use crate::database::Database;
 use crate::error::{Error, Result};
 use crate::migrations::Migration;
+use crate::settings::{Schema, StoreSettings};
+use crate::sqlite;
 use crate::upgrade::gate::{
     NODES_REPORT_SINCE, ReadOlderNodes, RequireNoEvents, SAME_DEFAULTS_SINCE, nodes_still_run,
 };
-use crate::settings::{Schema, StoreSettings};
-use crate::sqlite;
 
 impl Store {
     /// Returns the migration that the schema needs before it can be used, if any.
