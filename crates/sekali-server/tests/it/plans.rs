@@ -34,9 +34,13 @@ fn a_new_table_is_never_scanned_in_full_on_postgres() {
     ];
     let database = Database::start(Kind::Postgres, &[USER], &settings);
     database.sql(&counted::tables(Kind::Postgres));
-    let server = Start::new("")
-        .file("sekali.toml", counted::config(&database.url(USER)))
-        .serve();
+    let start = Start::new("").file("sekali.toml", counted::config(&database.url(USER)));
+    // A migration may read whole tables.
+    start.succeeds(&["migrate"]);
+    let read_log = || std::fs::read_to_string(database.folder().join("log")).unwrap();
+    let migrated_len = read_log().len();
+
+    let server = start.serve();
     for round in 0..ROUNDS {
         let id = format!("e-{round}");
         // Send each event twice, because duplicates use different statements.
@@ -50,8 +54,8 @@ fn a_new_table_is_never_scanned_in_full_on_postgres() {
         );
         eventually("it is applied", || database.count(&applied) == 1);
     }
-    let log = std::fs::read_to_string(database.folder().join("log")).unwrap();
-    let plans: Vec<&str> = log
+    let log = read_log();
+    let plans: Vec<&str> = log[migrated_len..]
         .split("\n@")
         .filter_map(|entry| entry.strip_prefix(USER))
         .filter(|entry| entry.contains("plan:"))

@@ -476,7 +476,10 @@ fn erases_a_customer(db: &RoleDatabase) {
     };
     start.succeeds(&erase);
     assert_eq!(stored(), "0");
-    assert_eq!(db.owned("select processing_status from webhook_inbox"), "erased");
+    assert_eq!(
+        db.owned("select processing_status from webhook_inbox"),
+        "erased"
+    );
 }
 
 #[test]

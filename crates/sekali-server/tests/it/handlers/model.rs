@@ -174,5 +174,7 @@ pub(crate) fn settle(store: &TestStore) {
     store.wait_applied();
     let pending = "select count(*) from webhook_outbox \
                    where processing_status in ('received', 'processing', 'failed') and held_for is null";
-    eventually("no message is pending, unless it is held", || store.query(pending) == "0");
+    eventually("no message is pending, unless it is held", || {
+        store.query(pending) == "0"
+    });
 }

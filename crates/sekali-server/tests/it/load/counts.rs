@@ -263,6 +263,12 @@ impl Counted {
         work();
         let mut took = self.proxy.named_transactions();
 
+        // The check for a table that hides one of Sekali's travels with `begin`.
+        for transaction in &mut took {
+            transaction
+                .statements
+                .retain(|sql| !sql.contains("namesake"));
+        }
         let caches_may_expire = self.started_at.elapsed() >= CACHED_FOR;
         if caches_may_expire {
             let is_cache_read = |sql: &str| CACHE_READS.iter().any(|piece| sql.contains(piece));

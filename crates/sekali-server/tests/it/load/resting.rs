@@ -168,7 +168,7 @@ fn every_writer_ends_a_rest(kind: Kind) {
             row.replace("NOW", &at_ms.to_string())
         ));
     };
-    for (index, at_ms) in [(0, now_ms() - 60_000), (7, now_ms() + 60_000)] {
+    for (index, at_ms) in [(0, now_ms() - 60_000), (8, now_ms() + 60_000)] {
         let (table, row) = WRITES[index];
         insert(table, row, at_ms);
         assert!(skips(&mut watches[0]), "{table}");

@@ -56,7 +56,10 @@ fn a_late_update_is_shown_by_its_two_events(store: &TestStore) {
         "note: no effect matches: e3 (other)\n",
     ];
     bench.test(&["--before", "before.sql"]).expect(1, &lines);
-    let mended = format!("{SOURCE}{CREDIT}{}", SET_STATUS.replace("none", "latest_wins"));
+    let mended = format!(
+        "{SOURCE}{CREDIT}{}",
+        SET_STATUS.replace("none", "latest_wins")
+    );
     bench
         .file("sekali.toml", mended)
         .test(&["--before", "before.sql"])
