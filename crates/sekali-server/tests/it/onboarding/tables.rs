@@ -80,8 +80,7 @@ fn a_number_parameter_needs_a_column_of_numbers(store: &TestStore) {
     let mismatched = check("id = :id", "integer");
     match store.kind {
         Some(Kind::MySql(_)) => assert_has(
-            // Plain `--strict` does not fail for it.
-            &mismatched.succeeds(&["check", "--strict"]),
+            &mismatched.fails(&["check", "--strict"]),
             "orders.id holds text and :id is a number",
         ),
         Some(_) => assert_has(&mismatched.fails(&["check"]), "operator does not exist"),

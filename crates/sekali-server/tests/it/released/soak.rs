@@ -1,18 +1,14 @@
 //! The binary of 0.1.5 beside this one. `./soak released` builds it.
 
-use super::released;
 use super::upgrade::{orders_with_edition, schema_version};
-use crate::support::{Kind, Server, TestStore, assert_has, eventually, hook, order};
+use crate::support::{Kind, SCHEMA, Server, TestStore, assert_has, eventually, hook, order};
 
 #[expect(
     clippy::disallowed_methods,
     reason = "the binary is named in the environment"
 )]
 fn old_node(store: &TestStore) -> Server {
-    let mut old = store.receiver(
-        &orders_with_edition(),
-        &released("0.1.5", "databases/schema.sql"),
-    );
+    let mut old = store.receiver(&orders_with_edition(), SCHEMA);
     old.program = std::env::var_os("SEKALI_RELEASED").expect("SEKALI_RELEASED names the binary");
     old.serve()
 }
@@ -26,12 +22,7 @@ fn an_old_node_stops_the_migration_and_a_missed_one_stores_nothing(store: &TestS
     assert_eq!(send(&old, "first"), 202);
     store.wait_applied();
 
-    let new = || {
-        store.receiver(
-            &orders_with_edition(),
-            &released("0.1.5", "databases/schema.sql"),
-        )
-    };
+    let new = || store.receiver(&orders_with_edition(), SCHEMA);
     new().succeeds(&["check"]);
     for refusal in [new().fails(&["migrate"]), new().refusal()] {
         assert_has(&refusal, "an earlier version still runs");

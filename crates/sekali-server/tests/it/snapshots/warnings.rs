@@ -129,6 +129,7 @@ fn of_tls_on_postgres() {
     store.settings = format!("url = {url:?}\nallow_unsafe_durability = true");
     let mut transcript = Transcript::of("postgres-tls", &store);
     transcript.run_filtered("check", &["database_tls"]);
+    transcript.run_filtered("check --json", &["\"database_tls\""]);
     transcript.assert();
 }
 
