@@ -300,7 +300,7 @@ fn redrives_and_prunes_keys(db: &RoleDatabase) {
     }
     drop(server);
     corrected.succeeds(&["events", "redrive", "e"]);
-    let server = corrected.serve();
+    let _server = corrected.serve();
     db.wait_applied();
     assert_eq!(db.owned("select status from orders"), "paid");
 
