@@ -1,7 +1,9 @@
 //! The binary of 0.1.5 beside this one. `./soak released` builds it.
 
 use super::upgrade::{orders_with_edition, schema_version};
-use crate::support::{Kind, SCHEMA, Server, TestStore, assert_has, eventually, hook, order};
+use crate::support::{Kind, Server, TestStore, assert_has, eventually, hook, order};
+
+const SCHEMA: &str = "create table if not exists orders (entity_id varchar(64) primary key, status text, version bigint, last_event_id text not null)";
 
 #[expect(
     clippy::disallowed_methods,
