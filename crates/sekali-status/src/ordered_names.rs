@@ -12,7 +12,7 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value, has_values};
 use sekali_model::order::EffectOrder;
 use sekali_order::table_identity;
-use sekali_sources::{Source, Sources};
+use sekali_sources::{Effect, Source, Sources};
 
 const STEP: &str = "compare the names that effects write";
 
@@ -67,12 +67,14 @@ impl OrderedName {
 struct Place {
     table: String,
     column: String,
+    /// For a column, the other columns that its effect fills from the same field.
+    twins: Vec<String>,
 }
 
 /// Lists the names of a source's effects.
 fn names_of(source: &Source) -> BTreeMap<OrderedName, Place> {
     let mut names = BTreeMap::new();
-    let mut add = |table: &str, kind, name: &str, column: &str| {
+    let mut add = |table: &str, kind, name: &str, column: &str, twins| {
         let name = OrderedName {
             table: table_identity(table),
             kind,
@@ -81,15 +83,20 @@ fn names_of(source: &Source) -> BTreeMap<OrderedName, Place> {
         let place = Place {
             table: table.to_owned(),
             column: column.to_owned(),
+            twins,
         };
-        names.insert(name, place);
+        let known = names.entry(name).or_insert_with(|| Place {
+            twins: Vec::new(),
+            ..place.clone()
+        });
+        known.twins.extend(place.twins);
     };
 
     for effect in &source.effects {
         let is_ordered = effect.any_row().is_some() || effect.order() == EffectOrder::LatestWins;
         let Some(key) = effect.key().filter(|_| is_ordered) else {
             for change in effect.statements().iter().flat_map(|own| own.changes()) {
-                add(&change.table, NameKind::Statements, "", "");
+                add(&change.table, NameKind::Statements, "", "", Vec::new());
             }
             continue;
         };
@@ -99,7 +106,7 @@ fn names_of(source: &Source) -> BTreeMap<OrderedName, Place> {
             (None, Some(_)) => (NameKind::Statements, &*key.shape.columns),
             (None, None) => (NameKind::Key, &*key.shape.columns),
         };
-        add(key.table(), kind, name, &key.columns[0].0);
+        add(key.table(), kind, name, &key.columns[0].0, Vec::new());
 
         let mapped = effect
             .any_row()
@@ -108,10 +115,28 @@ fn names_of(source: &Source) -> BTreeMap<OrderedName, Place> {
         let table = source.ordered_table(key.table());
         let others = table.into_iter().flat_map(|table| &table.columns);
         for column in mapped.chain(others.map(String::as_str)) {
-            add(key.table(), NameKind::Column, column, column);
+            add(
+                key.table(),
+                NameKind::Column,
+                column,
+                column,
+                twins_of(effect, column),
+            );
         }
     }
     names
+}
+
+fn twins_of(effect: &Effect, column: &str) -> Vec<String> {
+    let Some(columns) = effect.any_row().map(|row| row.write.columns()) else {
+        return Vec::new();
+    };
+    let fields = || columns.names().zip(&columns.value_sources);
+    let own = fields()
+        .find(|(name, _)| *name == column)
+        .map(|(_, field)| field);
+    let twins = fields().filter(|(name, field)| *name != column && Some(*field) == own);
+    twins.map(|(name, _)| name.to_string()).collect()
 }
 
 /// Each source's stored names, with whether their order is lost.
@@ -142,6 +167,19 @@ impl NameChanges {
             .iter()
             .filter(|(name, _)| !stored.contains_key(name))
         {
+            // A column may be renamed in steps: add the new one, copy the values, drop the old one.
+            // So it counts as new only once the column that it repeats is gone.
+            let is_written = |twin: &String| {
+                let twin = OrderedName {
+                    name: twin.clone(),
+                    ..name.clone()
+                };
+                stored.contains_key(&twin) && current.contains_key(&twin)
+            };
+            if place.twins.iter().any(is_written) {
+                continue;
+            }
+
             let is_lost = former().any(|former| name.may_replace(former))
                 && store
                     .read(WasWritten(source.id.clone(), place.clone()))
@@ -243,7 +281,7 @@ impl Transaction for WasWritten {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         const EVENT: &str = "select seq from webhook_inbox where source = ? limit 1";
-        let Self(source, Place { table, column }) = self;
+        let Self(source, Place { table, column, .. }) = self;
         let event = conn.query_value::<i64>(EVENT, &[Value::Text(source)]).await;
         Ok(event.step(STEP)?.is_some() && has_values(conn, table, column).await.step(STEP)?)
     }

@@ -352,3 +352,22 @@ fn statements_that_ran_without_an_order_of_rows_get_one(store: &TestStore) {
         "canceled"
     );
 }
+
+#[test]
+fn a_column_that_is_copied_and_then_dropped_is_a_rename() {
+    let store = TestStore::sqlite();
+    let shop = cancelled_user(&store);
+    store.run("alter table users add plan text");
+    shop.edit_config(
+        "columns.status",
+        "columns.plan = \"/status\"\ncolumns.status",
+    );
+    shop.assert_nothing_is_lost();
+    store.run("update users set plan = status");
+    shop.assert_nothing_is_lost();
+
+    shop.edit_config("columns.status", "# columns.status");
+    shop.assert_lost("users", "the column plan");
+    shop.repair("users");
+    assert_eq!(shop.after_late_event("select plan from users"), "canceled");
+}
