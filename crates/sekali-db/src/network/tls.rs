@@ -72,11 +72,11 @@ impl TlsMode {
 
 /// Rewrites a URL with the parameter names and values that the driver knows.
 ///
-/// The mode is the strictest that any parameter needs. For example, `sslmode=require` with
-/// `sslrootcert` becomes `verify-ca`, as it does in libpq.
+/// The mode is the strictest that any parameter needs.
 ///
-/// The driver cannot be told to forget the public authorities. So a file adds to them, and only
-/// `verify-full` keeps out a server that has a public certificate for another name.
+/// The driver cannot be told to forget the public authorities, so `sslrootcert` only adds to them.
+/// With `verify-ca`, any public certificate would then pass. So that parameter means `verify-full`,
+/// unless the URL asks for `verify-ca`.
 pub(crate) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<Warning>), String> {
     let Some((address, query)) = url.split_once('?') else {
         return Ok((url.to_owned(), Vec::new()));
@@ -123,7 +123,10 @@ pub(crate) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<W
         ));
     }
     let chosen = written.unwrap_or_else(|| TlsMode::default_of(database));
-    let mode = needs.iter().map(|(_, mode)| *mode).fold(chosen, Ord::max);
+    let mode = match needs.iter().map(|(_, mode)| *mode).fold(chosen, Ord::max) {
+        TlsMode::VerifyCa if chosen != TlsMode::VerifyCa => TlsMode::VerifyFull,
+        mode => mode,
+    };
     parameters.push(format!("sslmode={}", mode.name(database)));
 
     // The driver has no channel binding, but Neon puts it into every URL. A checked certificate
@@ -217,14 +220,18 @@ mod tests {
         for (url, mode) in [
             (
                 "postgres://h/a?sslmode=require&sslrootcert=a.pem",
+                "verify-full",
+            ),
+            ("postgres://h/a?sslrootcert=a.pem", "verify-full"),
+            (
+                "postgres://h/a?sslrootcert=a&sslmode=verify-ca",
                 "verify-ca",
             ),
-            ("postgres://h/a?sslrootcert=a.pem", "verify-ca"),
             ("postgres://h/a?sslrootcert=system", "verify-full"),
             ("postgres://h/a?ssl=true", "require"),
             ("postgres://h/a?ssl=true&sslmode=verify-full", "verify-full"),
             ("postgres://h/a?channel_binding=require", "require"),
-            ("mysql://h/a?ssl-ca=a.pem", "verify_ca"),
+            ("mysql://h/a?ssl-ca=a.pem", "verify_identity"),
             ("mysql://h/a?ssl=True", "required"),
             ("mysql://h/a?useSSL=false", "preferred"),
         ] {

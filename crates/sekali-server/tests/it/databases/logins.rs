@@ -58,7 +58,6 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
         "prefer",
         "require",
         &format!("verify-ca&sslrootcert={TLS}/ca.pem"),
-        &format!("require&sslrootcert={TLS}/ca.pem"),
         "require&channel_binding=require",
     ] {
         with(mode).succeeds(&["check"]);
@@ -68,6 +67,7 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
         "disable",
         "verify-ca",
         &format!("verify-full&sslrootcert={TLS}/ca.pem"),
+        &format!("require&sslrootcert={TLS}/ca.pem"),
     ] {
         with(mode).fails(&["check"]);
     }
