@@ -115,8 +115,8 @@ mod tests {
     async fn a_role_that_may_not_remove_rows_tries_once_on_postgres() {
         let url = postgres::server().database();
         open(&url).await;
-        let grants =
-            "create role looker login; grant select on all tables in schema public to looker";
+        let grants = "create role looker login; grant usage on schema sekali to looker; \
+                      grant select on all tables in schema sekali to looker";
         postgres::query(&url, grants);
         assert_tries_once(&url.replace("postgres@", "looker@")).await;
     }
