@@ -182,18 +182,30 @@ const hide = () => {
   select(undefined);
 
   if (hadFocus) link?.focus({ preventScroll: true });
-  // Going back restores the place at which the panel was opened, but the user may have moved on.
-  if (narrowScreen.matches) setTimeout(() => link?.closest("tr")?.scrollIntoView({ block: "nearest" }));
   if (hasActed) reloadList().catch(() => {});
   hasActed = false;
+};
+
+/**
+ * Keeps an event's row on the screen. Call it at `popstate`: right after that, the browser restores
+ * the place at which the panel was opened, but the user may have moved on.
+ * @type {(link: HTMLAnchorElement | undefined) => void}
+ */
+const keepInView = (link) => {
+  if (narrowScreen.matches) setTimeout(() => link?.closest("tr")?.scrollIntoView({ block: "nearest" }));
 };
 
 /** @type {() => void} */
 const close = () => {
   if (!panel.isConnected) return;
+  const link = current;
   hide();
-  if (history.state?.coversList) history.back();
-  else history.replaceState(null, "", currentAddress());
+  if (history.state?.coversList) {
+    addEventListener("popstate", () => keepInView(link), { once: true });
+    history.back();
+  } else {
+    history.replaceState(null, "", currentAddress());
+  }
 };
 
 /** Opens the event that the URL names, or else closes the panel. @type {() => void} */
@@ -201,6 +213,7 @@ const followUrl = () => {
   const named = location.hash.match(/^#event-(\d+|first)$/)?.[1];
   const path = named === "first" ? listedLinks()[0]?.pathname : named && `/events/${named}`;
   if (!path) {
+    keepInView(current);
     hide();
     return;
   }

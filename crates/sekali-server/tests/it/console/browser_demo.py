@@ -191,6 +191,8 @@ def a_link_to_an_event_survives_the_login_and_back_leads_to_the_list(browser):
     set_screen(browser, 390)
     visit(browser, RESEARCH)
     ids = listed(browser)
+    # Escape goes back too, which takes a while in a busy browser.
+    browser.execute_script("const back = history.back.bind(history); history.back = () => setTimeout(back, 300)")
     for leave in [browser.back, lambda: key(browser, Keys.ESCAPE)]:
         browser.execute_script("scrollTo(0, 0); document.activeElement.blur()")
         key(browser, "j" * 9)
