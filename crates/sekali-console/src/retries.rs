@@ -19,7 +19,7 @@ use super::state::ConsoleState;
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredResult {
-    /// No event was skipped. Nodes of older versions write and read only this form.
+    /// The number of retried events, if none was skipped.
     Count(usize),
     /// The number of retried events, and the number of overtaken events that were skipped.
     WithOvertaken(usize, usize),

@@ -171,12 +171,6 @@ impl StoredAnswer {
         }
     }
 
-    /// Replaces the status code.
-    #[must_use]
-    pub fn with_status(self, status: u16) -> Self {
-        Self { status, ..self }
-    }
-
     /// Creates the answer for an event that has reached its final status.
     pub fn of(
         answers: &Answers,

@@ -30,13 +30,6 @@ const PREFIX_BYTES: usize = 24;
 const MAX_SEARCHED_BYTES: usize = 16 << 10;
 const MAX_VALUES: usize = 1_000;
 
-/// Calls `change` on the values at these paths. A `*` in a path matches every member and item.
-pub fn at_each<'j>(json: &mut Json<'j>, paths: &[Pointer], mut change: impl FnMut(&mut Json<'j>)) {
-    for path in paths {
-        visit_path(json, path.tokens(), &mut change);
-    }
-}
-
 /// The steps of a path.
 type Steps<'p> = &'p [String];
 
@@ -44,19 +37,11 @@ fn steps_of(paths: &[Pointer]) -> Vec<Steps<'_>> {
     paths.iter().map(Pointer::tokens).collect()
 }
 
-/// Like [`at_each`], but also calls `change` where a provider repeats the former values of a
-/// changed object.
+/// Calls `change` on the values at these paths, and where a provider repeats the former values of a
+/// changed object. A `*` in a path matches every member and item.
 ///
 /// For the path `/data/object/email`, those are `/data/previous_attributes/email` and
 /// `/data/object/old_email`, among others.
-pub fn at_each_and_former<'j>(
-    json: &mut Json<'j>,
-    paths: &[Pointer],
-    change: impl FnMut(&mut Json<'j>),
-) {
-    visit_with_former(json, &steps_of(paths), change);
-}
-
 fn visit_with_former<'j>(
     json: &mut Json<'j>,
     paths: &[Steps<'_>],

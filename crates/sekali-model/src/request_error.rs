@@ -239,7 +239,7 @@ mod tests {
     use super::*;
     use crate::reason::Reason::{DestinationUnavailable as Down, HandlerFailed, MessageRefused};
 
-    /// The texts are those that released versions have stored.
+    /// These texts are stored data, so they never change.
     #[test]
     fn an_error_is_read_as_it_was_written() {
         let answered = |status, body, clock| Answered {

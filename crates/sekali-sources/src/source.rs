@@ -24,8 +24,7 @@ use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::{ConfiguredTieBreakers, GapRules, OrderedTable, RULES, Rule, SourceRules};
 use sekali_verify::{
     AnswerForm, Handshake, IgnoredKey, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection,
-    Request, Revision, Scheme, Settings, Unusable, Verified, Verifier, Verify, Window,
-    signs_places,
+    Request, Revision, Scheme, Settings, Unusable, Verified, Verifier, Verify, signs_places,
 };
 
 use crate::effect::{ContextPaths, Effect, EffectValues, RowEffect, ordered_tables};
@@ -175,7 +174,6 @@ pub struct Source {
     verifier: Verifier,
     secrets_query: Option<SecretsQuery>,
     custom: Option<Arc<dyn Verify>>,
-    window: Window,
     replay_guard: bool,
     ignored_keys: Vec<IgnoredKey>,
 }
@@ -307,7 +305,6 @@ impl Source {
             verifier,
             secrets_query,
             custom: None,
-            window,
             replay_guard: config.replay_guard(can_guard)? && (resolve.is_some() || !signs_time),
         })
     }
@@ -384,8 +381,8 @@ impl Source {
     /// Returns whether revision 2 or 3 of the preset would give some events another entity than the
     /// source's revision does.
     ///
-    /// Revision 4 is left out, because `check --strict` fails if this is true, and `edition = 2`
-    /// selects revision 3.
+    /// Revision 4 is left out. `check --strict` fails if this is true, and it must pass a file
+    /// whose `edition = 2` selects revision 3.
     pub fn has_newer_entities(&self) -> bool {
         let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
         let rules = &self.mapping.rules;
@@ -584,14 +581,6 @@ impl Source {
     /// Returns whether the signature covers the URL that the sender called.
     pub fn signs_url(&self) -> bool {
         self.verifier().is_some_and(Verifier::signs_url)
-    }
-
-    /// Returns how long a signed timestamp is valid, in milliseconds.
-    /// Deliveries must be remembered at least this long to detect replays.
-    pub fn window_ms(&self) -> Option<i64> {
-        self.active_verifier()
-            .filter(|verifier| verifier.signs_time())?;
-        Some(self.window.past_ms.saturating_add(self.window.future_ms))
     }
 
     /// Returns the status code that an outcome is answered with.

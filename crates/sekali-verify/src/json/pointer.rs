@@ -3,12 +3,10 @@
 //! A pointer selects one value and has no wildcards. It is validated when parsed, so a mistake in
 //! the configuration is reported before the first event arrives.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use thiserror::Error;
 
 use super::{Ambiguous, Json};
@@ -46,17 +44,6 @@ impl Pointer {
         }
     }
 
-    /// Finds a value in unparsed JSON, so that the value keeps its bytes.
-    ///
-    /// This is more lenient than [`Json::get`]. Of duplicate keys, the last one counts.
-    /// An index may have leading zeros, because existing API descriptions may have such pointers.
-    pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
-        match self.walk(document) {
-            PointerTarget::Found(value) => Some(value),
-            PointerTarget::EndsAt(_) | PointerTarget::DuplicateKey { .. } => None,
-        }
-    }
-
     /// Returns whether the document explicitly clears the value: the path reaches a null, or goes
     /// past the end of an array. A missing object key does not clear it.
     pub fn is_cleared_in(&self, document: &Json<'_>) -> bool {
@@ -66,7 +53,7 @@ impl Pointer {
         )
     }
 
-    fn walk<N: JsonNode>(&self, mut node: N) -> PointerTarget<N> {
+    fn walk<'v, 'j>(&self, mut node: &'v Json<'j>) -> PointerTarget<'v, 'j> {
         for (step, token) in self.steps.iter().enumerate() {
             node = match node.child(token) {
                 Ok(Some(child)) => child,
@@ -139,28 +126,8 @@ impl Json<'_> {
             at: format!("/{}", token.replace('~', "~0").replace('/', "~1")),
         })
     }
-}
 
-/// Where a pointer leads.
-enum PointerTarget<N> {
-    Found(N),
-    /// This value lacks the next key or index.
-    EndsAt(N),
-    DuplicateKey {
-        step: usize,
-    },
-}
-
-struct DuplicateKey;
-
-/// A JSON value that a pointer can descend into.
-trait JsonNode: Copy {
-    /// Returns the member of an object, or the item of an array, that a token names.
-    fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey>;
-}
-
-impl JsonNode for &Json<'_> {
-    fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey> {
+    fn child(&self, token: &str) -> Result<Option<&Self>, DuplicateKey> {
         match self {
             Json::Object(members) => member(members, token),
             Json::Array(items) => Ok(array_index(token).and_then(|index| items.get(index))),
@@ -169,18 +136,17 @@ impl JsonNode for &Json<'_> {
     }
 }
 
-impl JsonNode for &RawValue {
-    fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey> {
-        Ok(
-            match serde_json::from_str::<HashMap<String, Self>>(self.get()) {
-                Ok(mut members) => members.remove(token),
-                Err(_) => serde_json::from_str::<Vec<Self>>(self.get())
-                    .ok()
-                    .and_then(|items| items.get(token.parse::<usize>().ok()?).copied()),
-            },
-        )
-    }
+/// Where a pointer leads.
+enum PointerTarget<'v, 'j> {
+    Found(&'v Json<'j>),
+    /// This value lacks the next key or index.
+    EndsAt(&'v Json<'j>),
+    DuplicateKey {
+        step: usize,
+    },
 }
+
+struct DuplicateKey;
 
 fn member<'j, 'a>(
     members: &'j [(super::Text<'a>, Json<'a>)],
@@ -269,19 +235,6 @@ mod tests {
         assert_eq!(at("/x/a/b"), "/x/a");
         assert_eq!(at("/y"), "/y");
         assert_eq!(document.get(&pointer("/x/b")), Ok(Some(&Json::Number("2"))));
-    }
-
-    #[test]
-    fn unparsed_values_keep_their_bytes() {
-        let document: &RawValue =
-            serde_json::from_str(r#"{"a":[0, { "b" : "\u0061" }],"c":1,"c":2}"#).unwrap();
-        let find = |text: &str| pointer(text).find_raw(document).map(RawValue::get);
-        assert_eq!(find("/a/1"), Some(r#"{ "b" : "\u0061" }"#));
-        assert_eq!(find("/a/00"), Some("0"));
-        assert_eq!(find("/c"), Some("2"));
-        for text in ["/b", "/a/2", "/a/0/b"] {
-            assert_eq!(find(text), None, "{text}");
-        }
     }
 
     #[test]

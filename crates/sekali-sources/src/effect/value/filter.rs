@@ -148,12 +148,7 @@ impl Filter {
     }
 
     /// Returns whether the filter selects a payload.
-    /// A missing payload or a filter error counts as no match.
-    pub fn chooses(&self, body: Option<&[u8]>) -> bool {
-        self.try_choose(body).unwrap_or(false)
-    }
-
-    /// Like [`Self::chooses`], but fails if the filter runs out of time twice.
+    /// A missing payload or a filter error counts as no match, but running out of time twice fails.
     pub fn try_choose(&self, body: Option<&[u8]>) -> Result<bool, String> {
         let once = || match body.map(|body| self.test(body)) {
             Some(Err(FilterError::Unfinished(problem))) => Err(problem),
