@@ -169,7 +169,7 @@ impl Matcher<'_> {
         } else {
             self.map_from_sample(column)?
         };
-        Some(MappedColumn { ..mapped })
+        Some(mapped)
     }
 
     /// Maps a column to the shortest path in the whole sample that ends with the column's name.
