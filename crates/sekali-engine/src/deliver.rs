@@ -13,6 +13,7 @@
 //! The result of 1 was committed before that, so the destination sees 1, 2, 2 and never 1, 2, 1.
 
 use std::collections::{HashMap, HashSet};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,7 @@ mod chains;
 mod health;
 mod holds;
 mod judge;
+mod lanes;
 mod outcomes;
 mod outgoing;
 mod probe;
@@ -46,6 +48,7 @@ use chains::{by_destination, link_chains};
 use health::DestinationHealth;
 use holds::HeldSources;
 use judge::retired;
+use lanes::Lanes;
 use outcomes::PendingResults;
 use rate::RateLimiter;
 use rivals::postpone_rivals;
@@ -81,6 +84,7 @@ struct DestinationState {
     destination: Destination,
     /// One permit for each message that may be in flight at once.
     permits: Semaphore,
+    lanes: Arc<Lanes>,
     rate_limiter: RateLimiter,
     health: DestinationHealth,
 }
@@ -156,6 +160,7 @@ impl Relay {
         let id_and_state = |destination: Destination| {
             let state = DestinationState {
                 permits: Semaphore::new(destination.concurrency.max(1)),
+                lanes: Arc::new(Lanes::new(destination.concurrency)),
                 rate_limiter: RateLimiter::new(destination.per_second),
                 health: DestinationHealth::default(),
                 destination,
@@ -362,11 +367,10 @@ impl Relay {
         let leases = Mutex::new(leases);
         let mut slot = Some(slot);
         let send = async {
-            let unrecorded = self.send_all(messages, &leases).await;
-            if !unrecorded.is_empty()
-                && let Some(slot) = slot.take()
-            {
-                self.settle_together(unrecorded.into(), &leases, slot).await;
+            let unrecorded = self.send_all(messages, &leases, &mut slot).await;
+            if !unrecorded.is_empty() {
+                self.settle_together(unrecorded.into(), &leases, slot.take())
+                    .await;
             }
         };
         tokio::select! {
@@ -390,10 +394,12 @@ impl Relay {
         &self,
         messages: Vec<LeasedMessage>,
         leases: &Mutex<Leases>,
+        slot: &mut Option<SlotGuard>,
     ) -> Vec<SettledMessage> {
         let messages = self.put_held_aside(messages, leases).await;
         let began = Instant::now();
         let len = messages.len();
+        let size_kib = messages.iter().map(lanes::size_kib).sum();
         let Some(destination) = &messages.first().map(|message| message.destination.clone()) else {
             return Vec::new();
         };
@@ -417,18 +423,31 @@ impl Relay {
         }
         sends.settle_and_advance(postponed).await;
 
-        let mut unrecorded = Vec::new();
-        while let Some(results) = sends.wait_for_results().await {
-            if sends.is_done() && results.iter().all(outcomes::can_wait) {
-                unrecorded = results;
-            } else {
-                sends.settle_and_advance(results).await;
-            }
-        }
+        let waits_in_a_lane = sends.waits_in_a_lane();
+        let unrecorded = tokio::select! {
+            unrecorded = sends.finish() => unrecorded,
+            never = self.step_aside(state, size_kib, slot), if waits_in_a_lane => match never {},
+        };
 
         self.claims
             .scheduler
             .record_cost(std::iter::repeat_n(destination, len), began.elapsed());
         unrecorded
+    }
+
+    /// Gives up the slot of a claim that waits in a lane, as soon as the destination could take
+    /// another request. The next claim may have the messages of other customers.
+    async fn step_aside(
+        &self,
+        state: &DestinationState,
+        size_kib: usize,
+        slot: &mut Option<SlotGuard>,
+    ) -> Infallible {
+        let _room = state.lanes.reserve_room(size_kib).await;
+        drop(state.permits.acquire().await);
+        if let Some(slot) = slot.take() {
+            self.free_slot(slot);
+        }
+        std::future::pending().await
     }
 }

@@ -102,6 +102,8 @@ pub struct AppEvent {
     pub message: Message,
     /// Its place in the order of its entity.
     pub placed: HandlerPosition,
+    /// The customer whom it concerns. Handlers without `lock` run one at a time for each.
+    pub customer: Option<String>,
     /// Its version.
     pub version: Option<i64>,
     /// Its time, in nanoseconds UTC.
@@ -117,7 +119,7 @@ pub struct AppEvent {
 
 impl AppEvent {
     /// Creates an event without a version, a time or a position.
-    /// `source` is needed to convert a form to JSON, and for `accepted_by`.
+    /// `source` is needed to convert a form to JSON, and for `customer` and `accepted_by`.
     pub fn new(message: Message, source: Option<&Source>) -> Self {
         let accepting = source
             .into_iter()
@@ -126,6 +128,11 @@ impl AppEvent {
             accepted_by: accepting.map(str::to_owned).collect(),
             document: source
                 .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
+            customer: source.and_then(|source| {
+                source
+                    .mapping
+                    .read_customer_id(&message.headers, &message.body)
+            }),
             message,
             placed: HandlerPosition::default(),
             version: None,
@@ -206,6 +213,8 @@ struct RequestHead<'r> {
     event_type: &'r str,
     entity_type: Option<&'r str>,
     entity: Option<&'r str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    customer: Option<&'r str>,
     version: Option<i64>,
     time: Option<String>,
     received_at: Option<String>,
@@ -334,6 +343,7 @@ impl AppRequest<'_> {
         let AppEvent {
             message,
             placed,
+            customer,
             version,
             occurred_at,
             document,
@@ -400,6 +410,7 @@ impl AppRequest<'_> {
             event_type: &message.event_type,
             entity_type: has_entity.then_some(entity_type),
             entity: has_entity.then_some(entity_id),
+            customer: customer.as_deref(),
             version: *version,
             time: occurred_at.and_then(|at| rfc3339(at / 1000)),
             received_at: rfc3339(message.received_at.saturating_mul(1000)),

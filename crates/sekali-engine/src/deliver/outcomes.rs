@@ -87,12 +87,14 @@ impl Relay {
         &self,
         updates: Arc<[SettledMessage]>,
         leases: &Mutex<Leases>,
-        slot: SlotGuard,
+        slot: Option<SlotGuard>,
     ) {
         // The next claim need not wait for this transaction.
         // But if too many claims are waiting, the slot stays taken.
         let _room = self.pending_results.room.acquire().await;
-        self.free_slot(slot);
+        if let Some(slot) = slot {
+            self.free_slot(slot);
+        }
 
         let done: HashSet<i64> = updates.iter().map(|update| update.seq).collect();
         let remainders = lock_leases(leases).remainders_after(|seq| done.contains(&seq));

@@ -9,6 +9,7 @@ use sekali_sources::outbox::Answer;
 use tokio::task::JoinSet;
 
 use super::chains::{Chain, ChainState, ChainTails};
+use super::outcomes::can_wait;
 use super::outgoing::send;
 use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::lock_leases;
@@ -27,6 +28,7 @@ pub(super) struct InFlightSends<'a> {
     blocks_on_dead: bool,
     successors: ChainTails,
     tasks: JoinSet<SendResult>,
+    waits_in_a_lane: bool,
 }
 
 impl<'a> InFlightSends<'a> {
@@ -44,6 +46,7 @@ impl<'a> InFlightSends<'a> {
             blocks_on_dead,
             successors: ChainTails::default(),
             tasks: JoinSet::new(),
+            waits_in_a_lane: false,
         }
     }
 
@@ -54,14 +57,26 @@ impl<'a> InFlightSends<'a> {
         }
     }
 
-    /// Returns whether nothing is in flight.
-    pub(super) fn is_done(&self) -> bool {
-        self.tasks.is_empty()
+    /// Returns whether a message has found its customer's lane full.
+    pub(super) fn waits_in_a_lane(&self) -> bool {
+        self.waits_in_a_lane
+    }
+
+    /// Records results until nothing is in flight. If nothing waits for the last ones, it returns
+    /// them unrecorded.
+    pub(super) async fn finish(&mut self) -> Vec<SettledMessage> {
+        while let Some(results) = self.wait_for_results().await {
+            if self.tasks.is_empty() && results.iter().all(can_wait) {
+                return results;
+            }
+            self.settle_and_advance(results).await;
+        }
+        Vec::new()
     }
 
     /// Waits for one result, and then for up to [`GATHER`] for more. A result that a successor
     /// waits for ends that wait at once. Returns `None` if nothing is in flight.
-    pub(super) async fn wait_for_results(&mut self) -> Option<Vec<SettledMessage>> {
+    async fn wait_for_results(&mut self) -> Option<Vec<SettledMessage>> {
         let first = self.next_result().await?;
         let mut latest_seq = first.seq;
         let mut results = vec![first];
@@ -127,8 +142,8 @@ impl<'a> InFlightSends<'a> {
         }
     }
 
-    /// Starts a task that sends a message once the concurrency limit, admission's congestion and
-    /// the rate limit allow it.
+    /// Starts a task that sends a message once its lane, the concurrency limit, admission's
+    /// congestion and the rate limit allow it.
     ///
     /// The task skips the message if by then the destination is paused, the engine is stopping or
     /// the lease may have expired.
@@ -141,7 +156,14 @@ impl<'a> InFlightSends<'a> {
         let observer = self.relay.claims.observer.clone();
         let mut stop = self.relay.claims.stop.clone();
 
+        let place = state.lanes.join(&message, &sources);
+        self.waits_in_a_lane |= place.as_ref().is_some_and(|place| place.must_wait);
+
         self.tasks.spawn(async move {
+            let _turn = match &place {
+                Some(place) => place.wait_for_turn().await,
+                None => None,
+            };
             let _permit = state.permits.acquire().await;
             let is_paused =
                 || state.health.is_paused() || scheduler.is_paused(&state.destination.id);

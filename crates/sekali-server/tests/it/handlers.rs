@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use crate::support::{Connection, Reply, Server};
 
+mod busy_customer;
 mod conformance;
 mod examples;
 mod libraries;

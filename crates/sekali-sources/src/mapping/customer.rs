@@ -1,8 +1,9 @@
 //! Reads the id of the customer whom an event concerns.
 //!
-//! A missing or unusable id is never an error, because nothing that is applied depends on it.
+//! A missing or unusable id is never an error, because an event is applied without it too.
 
 use bytes::Bytes;
+use http::HeaderMap;
 use sekali_model::headers;
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
@@ -59,8 +60,14 @@ impl Mapping {
 
     /// Reads the customer's id from a stored event's headers and body.
     pub fn stored_customer_id(&self, headers: &str, body: &Bytes) -> Option<String> {
-        self.look(&headers::read(headers), body, |lookup| {
-            self.customer_id(&lookup)
-        })
+        self.read_customer_id(&headers::read(headers), body)
+    }
+
+    /// Reads the customer's id from an event's headers and body.
+    pub(crate) fn read_customer_id(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
+        if !self.has_customers() {
+            return None;
+        }
+        self.look(headers, body, |lookup| self.customer_id(&lookup))
     }
 }
