@@ -3,10 +3,11 @@ import os
 from sekali_app import Event
 from sekali_app.django import Handlers
 
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"])
 
 
-# Runs once for every event, in a transaction. Add with F("credits") + 100, since events run at the same time.
+# Runs once for every event, in a transaction. Add with F("credits") + 100, since other code may write too.
+# Two events can report one payment, so first insert its id into a table with a unique key.
 # If a row that you need is not there yet, raise sekali_app.Wait("why").
 @webhooks.each("SOURCE", "*")
 def count(event: Event) -> None:

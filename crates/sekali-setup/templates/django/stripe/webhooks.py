@@ -9,7 +9,7 @@ from billing.models import CreditPack, Customer
 from mirror.models import StripeSubscription
 from mirror.plan import plan_of
 
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"])
 
 PACK = 100  # the credits for a one-time payment. Refunds are left to you
 CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"]
@@ -20,9 +20,9 @@ def customer_id(event: Event) -> str | None:
     return customer
 
 
-# An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+# An old subscription may end after a new one began, so the plan is derived from all of them.
 # Imports call this too, and would drop a task, so it schedules none.
-@webhooks.latest("stripe", "customer.subscription.*", group="subscription", lock=customer_id)
+@webhooks.latest("stripe", "customer.subscription.*", group="subscription")
 def derive_plan(event: Event) -> None:
     subscriptions = [row.data for row in StripeSubscription.objects.filter(customer=customer_id(event))]
     if not subscriptions:
@@ -46,16 +46,17 @@ def find_customer(event: Event) -> Customer:
 
 def is_paid_pack(event: Event) -> bool:
     checkout = event.payload["data"]["object"]
-    return bool(checkout["mode"] == "payment" and checkout["payment_status"] != "unpaid")
+    is_free = checkout.get("amount_total") == 0
+    return bool(checkout["mode"] == "payment" and checkout["payment_status"] == "paid" and not is_free)
 
 
 # Two events can report one purchase, so it is recorded under the session's id.
-@webhooks.each("stripe", *CHECKOUT, when=is_paid_pack, lock=customer_id)
+@webhooks.each("stripe", *CHECKOUT, when=is_paid_pack)
 def add_credits(event: Event) -> None:
     checkout, customer = event.payload["data"]["object"], find_customer(event)
     _, is_new = CreditPack.objects.get_or_create(id=checkout["id"], defaults={"customer": customer, "credits": PACK})
     if is_new:
-        # Add in SQL: the code that spends credits does not take the lock.
+        # Add in SQL: your other code may spend credits at the same time.
         Customer.objects.filter(id=customer.id).update(credits=F("credits") + PACK)
         event.after(send_receipt, customer.email, PACK)
 

@@ -6,7 +6,7 @@ from sekali_app.django import Handlers
 
 from shop.orders import pay_order
 
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"])
 
 
 # A failed or expired attempt has no handler, so it changes nothing. Refunds and chargebacks are left to you.

@@ -33,3 +33,12 @@ test("an order is paid once and in full", async () => {
   assert.deepEqual(await notify("settlement"), ["paid", 8]);
   assert.deepEqual(await notify("expire", { transaction_id: "t-2", status_code: "202" }), ["paid", 8]);
 });
+
+test("the buyer may pay the fee, but never less than the price", async () => {
+  await transaction.query("update orders set status = 'pending' where id = 'order-1'");
+  await transaction.query("update products set stock = 10 where id = 'book'");
+  const metadata = { extra_info: { gross_amount_info: { original_amount: "50000" } } };
+  await assert.rejects(notify("settlement", { gross_amount: "50355.00" }), Reject);
+  await assert.rejects(notify("settlement", { gross_amount: "25000.00", metadata }), Reject);
+  assert.deepEqual(await notify("settlement", { gross_amount: "50355.00", metadata }), ["paid", 8]);
+});

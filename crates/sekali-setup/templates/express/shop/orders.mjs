@@ -2,7 +2,7 @@ import { Reject, Wait } from "sekali-app";
 import { pool } from "./pool.mjs";
 
 /**
- * Records a payment. Only an order's first one moves the stock. Call it under the order's lock.
+ * Records a payment. Only an order's first one moves the stock.
  *
  * @param {string} orderId
  * @param {string} paymentId

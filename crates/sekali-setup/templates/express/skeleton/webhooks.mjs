@@ -2,9 +2,10 @@ import { Handlers } from "sekali-app";
 import { withPg } from "sekali-app/pg"; // or withMysql2, withPrisma, withDrizzle
 import { pool } from "./pool.mjs";
 
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
 
-// Runs once for every event. Queries of `pool` are in its transaction. Add in SQL, since events run at the same time.
+// Runs once for every event. Queries of `pool` are in its transaction. Add in SQL, since other code may write too.
+// Two events can report one payment, so first insert its id into a table with a unique key.
 // If a row that you need is not there yet, throw new Wait("why"), from "sekali-app".
 webhooks.each("SOURCE", "*", async function count(event) {
   console.log("each", event.id, event.payload);

@@ -25,9 +25,13 @@ const subscribe = async (id, price, status, customer = "cus_1") => {
   return (await readCustomer()).plan;
 };
 
-/** Delivers a Checkout Session, and returns the credits and the tasks that ran. @type {(...texts: string[]) => Promise<unknown[]>} */
-const checkOut = async (type, id, status, mode = "payment") => {
-  const object = { id, customer: "cus_1", mode, payment_status: status };
+/**
+ * Delivers a Checkout Session, and returns the credits and the tasks that ran.
+ *
+ * @type {(type: string, id: string, status: string, mode?: string, cents?: number) => Promise<unknown[]>}
+ */
+const checkOut = async (type, id, status, mode = "payment", cents = 500) => {
+  const object = { id, customer: "cus_1", mode, payment_status: status, amount_total: cents };
   const { tasks } = await deliver(webhooks, "stripe", `checkout.session.${type}`, { data: { object } }, { transaction });
   return [(await readCustomer()).credits, tasks];
 };
@@ -42,6 +46,8 @@ test("the end of an old subscription leaves the plan of the new one", async () =
 test("only a paid pack counts, and only once", async () => {
   assert.deepEqual(await checkOut("completed", "cs_1", "paid", "subscription"), [0, []]);
   assert.deepEqual(await checkOut("completed", "cs_2", "unpaid"), [0, []]);
+  assert.deepEqual(await checkOut("completed", "cs_3", "no_payment_required"), [0, []]);
+  assert.deepEqual(await checkOut("completed", "cs_4", "paid", "payment", 0), [0, []]);
   assert.deepEqual(await checkOut("async_payment_succeeded", "cs_2", "paid"), [100, ["sendReceipt"]]);
   assert.deepEqual(await checkOut("completed", "cs_2", "paid"), [100, []]);
 });

@@ -4,8 +4,8 @@ import { planOf } from "./plan.mjs";
 import { pool } from "./pool.mjs";
 /** @import { Event } from "sekali-app" */
 
-// With `strict`, a handler's queries through `pool` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
+// A handler's queries through `pool` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
 
 const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
@@ -13,9 +13,9 @@ const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_
 /** @param {Event} event */
 const customerId = (event) => event.payload.data.object.customer;
 
-// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// An old subscription may end after a new one began, so the plan is derived from all of them.
 // Imports call this too, and would drop a task, so it schedules none.
-webhooks.latest("stripe", "customer.subscription.*", { group: "subscription", lock: customerId }, async function derivePlan(event) {
+webhooks.latest("stripe", "customer.subscription.*", { group: "subscription" }, async function derivePlan(event) {
   const id = customerId(event);
   const { rows } = await pool.query("select data from stripe_subscriptions where customer = $1", [id]);
   if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
@@ -36,16 +36,16 @@ async function findCustomer(event) {
 /** @param {Event} event */
 function isPaidPack(event) {
   const checkout = event.payload.data.object;
-  return checkout.mode === "payment" && checkout.payment_status !== "unpaid";
+  return checkout.mode === "payment" && checkout.payment_status === "paid" && checkout.amount_total !== 0;
 }
 
 // Two events can report one purchase, so it is recorded under the session's id.
-webhooks.each("stripe", CHECKOUT, { when: isPaidPack, lock: customerId }, async function addCredits(event) {
+webhooks.each("stripe", CHECKOUT, { when: isPaidPack }, async function addCredits(event) {
   const customer = await findCustomer(event);
   const pack = [event.payload.data.object.id, customer.id, PACK];
   const added = await pool.query("insert into credit_packs (id, customer_id, credits) values ($1, $2, $3) on conflict do nothing", pack);
   if (added.rowCount === 0) return;
-  // Add in SQL: the code that spends credits does not take the lock.
+  // Add in SQL: your other code may spend credits at the same time.
   await pool.query("update customers set credits = credits + $1 where id = $2", [PACK, customer.id]);
   event.after(sendReceipt, customer.email, PACK);
 });

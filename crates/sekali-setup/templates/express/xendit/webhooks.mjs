@@ -3,8 +3,8 @@ import { withPg } from "sekali-app/pg";
 import { payOrder } from "./orders.mjs";
 import { pool } from "./pool.mjs";
 
-// With `strict`, a handler's queries through `pool` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
+// A handler's queries through `pool` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
 
 // A failed or expired attempt has no handler, so it changes nothing. Refunds and chargebacks are left to you.
 webhooks.each(

@@ -10,18 +10,25 @@ from shop.orders import pay_order
 
 engine = create_engine(os.environ["DATABASE_URL"])
 sessions = sessionmaker(engine)  # or that of your application
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions, strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions)
 
 
-# Midtrans signs the status code, but not the status. Ask its status API before you ship the goods.
+# Midtrans signs the status code, but not the status.
 def is_accepted(event: Event) -> bool:
     return bool(event.payload["status_code"] == "200" and event.payload.get("fraud_status", "accept") == "accept")
 
 
+# Midtrans can add its fee to the price. The metadata is not signed, so it may only lower the amount.
+def amount_without_fee(event: Event) -> Decimal:
+    gross = Decimal(event.payload["gross_amount"])
+    amounts = (event.payload.get("metadata") or {}).get("extra_info", {}).get("gross_amount_info", {})
+    return min(gross, Decimal(amounts.get("original_amount", gross)))
+
+
 # A card is captured and later settled. Other methods are only settled. BI-SNAP has other fields.
 # A failed or expired attempt has no handler. Refunds, chargebacks and cancelled payments are left to you.
-@webhooks.each("midtrans", "capture", "settlement", when=is_accepted, lock=lambda event: event.payload["order_id"])
+@webhooks.each("midtrans", "capture", "settlement", when=is_accepted)
 def pay_transaction(event: Event, session: Session) -> None:
     paid = event.payload
-    amount, currency = Decimal(paid["gross_amount"]), paid.get("currency", "IDR")
+    amount, currency = amount_without_fee(event), paid.get("currency", "IDR")
     pay_order(session, paid["order_id"], paid["transaction_id"], amount, currency)

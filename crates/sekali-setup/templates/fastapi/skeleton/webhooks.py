@@ -6,10 +6,11 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 sessions = sessionmaker(create_engine(os.environ["DATABASE_URL"]))
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions, strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions)
 
 
-# Runs once for every event. Write only through `session`, and add in SQL, since events run at the same time.
+# Runs once for every event. Write only through `session`, and add in SQL, since other code may write too.
+# Two events can report one payment, so first insert its id into a table with a unique key.
 # If a row that you need is not there yet, raise sekali_app.Wait("why").
 @webhooks.each("SOURCE", "*")
 def count(event: Event, session: Session) -> None:

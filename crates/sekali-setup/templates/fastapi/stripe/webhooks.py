@@ -11,7 +11,7 @@ from billing.plan import plan_of
 
 engine = create_engine(os.environ["DATABASE_URL"])
 sessions = sessionmaker(engine)  # or that of your application
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions, strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions)
 
 PACK = 100  # the credits for a one-time payment. Refunds are left to you
 CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"]
@@ -22,9 +22,9 @@ def customer_id(event: Event) -> str | None:
     return customer
 
 
-# An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+# An old subscription may end after a new one began, so the plan is derived from all of them.
 # Imports call this too, and would drop a task, so it schedules none.
-@webhooks.latest("stripe", "customer.subscription.*", group="subscription", lock=customer_id)
+@webhooks.latest("stripe", "customer.subscription.*", group="subscription")
 def derive_plan(event: Event, session: Session) -> None:
     subscriptions = list(session.scalars(select(StripeSubscription.data).filter_by(customer=customer_id(event))))
     if not subscriptions:
@@ -50,16 +50,17 @@ def find_customer(event: Event, session: Session) -> Customer:
 
 def is_paid_pack(event: Event) -> bool:
     checkout = event.payload["data"]["object"]
-    return bool(checkout["mode"] == "payment" and checkout["payment_status"] != "unpaid")
+    is_free = checkout.get("amount_total") == 0
+    return bool(checkout["mode"] == "payment" and checkout["payment_status"] == "paid" and not is_free)
 
 
 # Two events can report one purchase, so it is recorded under the session's id.
-@webhooks.each("stripe", *CHECKOUT, when=is_paid_pack, lock=customer_id)
+@webhooks.each("stripe", *CHECKOUT, when=is_paid_pack)
 def add_credits(event: Event, session: Session) -> None:
     checkout, customer = event.payload["data"]["object"], find_customer(event, session)
     if session.get(CreditPack, checkout["id"]) is None:
         session.add(CreditPack(id=checkout["id"], customer_id=customer.id, credits=PACK))
-        # Add in SQL: the code that spends credits does not take the lock.
+        # Add in SQL: your other code may spend credits at the same time.
         session.execute(update(Customer).filter_by(id=customer.id).values(credits=Customer.credits + PACK))
         event.after(send_receipt, customer.email, PACK)
 

@@ -10,7 +10,7 @@ from shop.orders import pay_order
 
 engine = create_engine(os.environ["DATABASE_URL"])
 sessions = sessionmaker(engine)  # or that of your application
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions, strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], sessions=sessions)
 
 
 # A failed or expired attempt has no handler, so it changes nothing. Refunds and chargebacks are left to you.

@@ -7,7 +7,7 @@ namespace App;
 use Sekali\App\Reject;
 use Sekali\App\Wait;
 
-/** Records a payment. Only an order's first one moves the stock. Call it under the order's lock. */
+/** Records a payment. Only an order's first one moves the stock. */
 function payOrder(string $orderId, string $paymentId, string $amount, string $currency): void
 {
     // The database compares the amounts as numbers.

@@ -10,9 +10,10 @@ use function App\database;
 require_once __DIR__ . '/vendor/autoload.php';
 require_once __DIR__ . '/database.php';
 
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database(), strict: true);
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database());
 
-// Runs once for every event, in a transaction of database(). Add in SQL, since events run at the same time.
+// Runs once for every event, in a transaction of database(). Add in SQL, since other code may write too.
+// Two events can report one payment, so first insert its id into a table with a unique key.
 // If a row that you need is not there yet, throw new Sekali\App\Wait('why').
 $webhooks->each('SOURCE', '*', function (Event $event): void {
     error_log("each $event->id $event->body");

@@ -15,7 +15,7 @@ require_once __DIR__ . '/vendor/autoload.php';
 require_once __DIR__ . '/database.php';
 require_once __DIR__ . '/Plan.php';
 
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database(), strict: true);
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database());
 
 $pack = 100; // the credits for a one-time payment. Refunds are left to you
 $checkout = ['checkout.session.completed', 'checkout.session.async_payment_succeeded'];
@@ -27,7 +27,7 @@ $read = function (Event $event): array {
 };
 $customerId = fn (Event $event): ?string => (string) $read($event)['customer'] ?: null;
 
-// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// An old subscription may end after a new one began, so the plan is derived from all of them.
 // Imports call this too, and would drop a task, so it schedules none.
 $derivePlan = function (Event $event) use ($customerId): void {
     $id = (string) $customerId($event);
@@ -50,14 +50,7 @@ $derivePlan = function (Event $event) use ($customerId): void {
     }
     query('update customers set plan = ?, subscription_id = ? where id = ?', $plan, $subscription['id'] ?? null, $id);
 };
-$webhooks->latest(
-    'stripe',
-    'customer.subscription.*',
-    $derivePlan,
-    name: 'derivePlan',
-    group: 'subscription',
-    lock: $customerId,
-);
+$webhooks->latest('stripe', 'customer.subscription.*', $derivePlan, name: 'derivePlan', group: 'subscription');
 
 $findCustomer = function (Event $event) use ($customerId): array {
     $id = $customerId($event)
@@ -68,18 +61,19 @@ $findCustomer = function (Event $event) use ($customerId): array {
 };
 
 $isPaidPack = fn (Event $event): bool => $read($event)['mode'] === 'payment'
-    && $read($event)['payment_status'] !== 'unpaid';
+    && $read($event)['payment_status'] === 'paid'
+    && ($read($event)['amount_total'] ?? null) !== 0;
 
 // Two events can report one purchase, so it is recorded under the session's id.
 $webhooks->each('stripe', $checkout, function (Event $event) use ($read, $findCustomer, $pack): void {
     [$id, $customer] = [(string) $read($event)['id'], $findCustomer($event)];
     if (query('select 1 from credit_packs where id = ?', $id)->fetch() === false) {
         query('insert into credit_packs (id, customer_id, credits) values (?, ?, ?)', $id, $customer['id'], $pack);
-        // Add in SQL: the code that spends credits does not take the lock.
+        // Add in SQL: your other code may spend credits at the same time.
         query('update customers set credits = credits + ? where id = ?', $pack, $customer['id']);
         $event->after('sendReceipt', $customer['email'], $pack);
     }
-}, name: 'addCredits', when: $isPaidPack, lock: $customerId);
+}, name: 'addCredits', when: $isPaidPack);
 
 $webhooks->task('sendReceipt', function (Event $_event, string $to, int $credits): void {
     error_log("to $to: You bought $credits credits."); // call your mailer, with the event's key as its idempotency key

@@ -12,7 +12,7 @@ require_once __DIR__ . '/vendor/autoload.php';
 require_once __DIR__ . '/database.php';
 require_once __DIR__ . '/orders.php';
 
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database(), strict: true);
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database());
 
 $invoice = function (Event $event): array {
     /** @var array{external_id: string, id: string, paid_amount: numeric, currency: string} */

@@ -7,7 +7,7 @@ from shop.models import Order, Payment, Product
 
 
 def pay_order(order_id: str, payment_id: str, amount: Decimal, currency: str) -> None:
-    """Records a payment. Only an order's first one moves the stock. Call it under the order's lock."""
+    """Records a payment. Only an order's first one moves the stock."""
     order = Order.objects.filter(id=order_id).first()
     if order is None:
         raise Wait(f"the order {order_id} is not there yet")

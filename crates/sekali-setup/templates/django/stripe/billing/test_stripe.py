@@ -17,9 +17,9 @@ def subscribe(id: str, price: str, status: str, customer: str = "cus_1") -> str:
     return Customer.objects.get().plan
 
 
-def check_out(type: str, id: str, status: str, mode: str = "payment") -> int:
+def check_out(type: str, id: str, status: str, mode: str = "payment", cents: int = 500) -> int:
     """Delivers a Checkout Session, and returns the customer's credits."""
-    checkout = {"id": id, "customer": "cus_1", "mode": mode, "payment_status": status}
+    checkout = {"id": id, "customer": "cus_1", "mode": mode, "payment_status": status, "amount_total": cents}
     deliver(webhooks, "stripe", f"checkout.session.{type}", {"data": {"object": checkout}})
     return Customer.objects.get().credits
 
@@ -37,6 +37,8 @@ class Stripe(TestCase):
     def test_only_a_paid_pack_counts_and_only_once(self) -> None:
         self.assertEqual(check_out("completed", "cs_1", "paid", "subscription"), 0)
         self.assertEqual(check_out("completed", "cs_2", "unpaid"), 0)
+        self.assertEqual(check_out("completed", "cs_3", "no_payment_required"), 0)
+        self.assertEqual(check_out("completed", "cs_4", "paid", cents=0), 0)
         self.assertEqual(check_out("async_payment_succeeded", "cs_2", "paid"), 100)
         self.assertEqual(check_out("completed", "cs_2", "paid"), 100)
         self.assertEqual([message.to for message in mail.outbox], [["buyer@example.com"]])

@@ -6,17 +6,17 @@ import { db } from "./db"; // your Drizzle client
 import { stripeSubscriptions } from "./mirror";
 import { planOf } from "./plan";
 
-// With `strict`, a handler's queries through `db` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withDrizzle(db), strict: true });
+// A handler's queries through `db` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withDrizzle(db) });
 
 const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
 
 const customerId = (event: Event): string | null => event.payload.data.object.customer;
 
-// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// An old subscription may end after a new one began, so the plan is derived from all of them.
 // Imports call this too, and would drop a task, so it schedules none.
-webhooks.latest("stripe", "customer.subscription.*", { name: "derivePlan", group: "subscription", lock: customerId }, async (event) => {
+webhooks.latest("stripe", "customer.subscription.*", { name: "derivePlan", group: "subscription" }, async (event) => {
   const id: string = event.payload.data.object.customer;
   const rows = await db.select().from(stripeSubscriptions).where(eq(stripeSubscriptions.customer, id));
   if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
@@ -37,16 +37,16 @@ async function findCustomer(event: Event) {
 
 function isPaidPack(event: Event) {
   const checkout = event.payload.data.object;
-  return checkout.mode === "payment" && checkout.payment_status !== "unpaid";
+  return checkout.mode === "payment" && checkout.payment_status === "paid" && checkout.amount_total !== 0;
 }
 
 // Two events can report one purchase, so it is recorded under the session's id.
-webhooks.each("stripe", CHECKOUT, { name: "addCredits", when: isPaidPack, lock: customerId }, async (event) => {
+webhooks.each("stripe", CHECKOUT, { name: "addCredits", when: isPaidPack }, async (event) => {
   const { id } = event.payload.data.object;
   const customer = await findCustomer(event);
   if (await db.$count(creditPacks, eq(creditPacks.id, id))) return;
   await db.insert(creditPacks).values({ id, customerId: customer.id, credits: PACK });
-  // Add in SQL: the code that spends credits does not take the lock.
+  // Add in SQL: your other code may spend credits at the same time.
   await db.update(customers).set({ credits: sql`${customers.credits} + ${PACK}` }).where(eq(customers.id, customer.id));
   event.after(sendReceipt, customer.email, PACK);
 });

@@ -6,6 +6,9 @@ from sqlalchemy import create_engine
 from shop.models import Base, Order, Product
 from webhooks import sessions, webhooks
 
+# What Midtrans adds to a notification if the buyer pays its fee.
+FEE = {"extra_info": {"gross_amount_info": {"original_amount": "50000"}}}
+
 
 @pytest.fixture(autouse=True)
 def database() -> None:
@@ -18,12 +21,20 @@ def database() -> None:
         session.add(Order(id="order-1", product_id="book", quantity=2, total=50000, currency="IDR"))
 
 
-def notify(status: str, **changes: str) -> tuple[str, int]:
+def notify(status: str, **changes: object) -> tuple[str, int]:
     """Delivers a notification, and returns the order's status and the stock."""
     payload = {"order_id": "order-1", "transaction_id": "t-1", "status_code": "200", "gross_amount": "50000.00"}
     deliver(webhooks, "midtrans", status, payload | changes)
     with sessions() as session:
         return session.get_one(Order, "order-1").status, session.get_one(Product, "book").stock
+
+
+def test_the_buyer_may_pay_the_fee_but_never_less_than_the_price() -> None:
+    with pytest.raises(Reject):
+        notify("settlement", gross_amount="50355.00")
+    with pytest.raises(Reject):
+        notify("settlement", gross_amount="25000.00", metadata=FEE)
+    assert notify("settlement", gross_amount="50355.00", metadata=FEE) == ("paid", 8)
 
 
 def test_an_order_is_paid_once_and_in_full() -> None:

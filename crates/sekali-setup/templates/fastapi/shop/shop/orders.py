@@ -8,7 +8,7 @@ from shop.models import Order, Payment, Product
 
 
 def pay_order(session: Session, order_id: str, payment_id: str, amount: Decimal, currency: str) -> None:
-    """Records a payment. Only an order's first one moves the stock. Call it under the order's lock."""
+    """Records a payment. Only an order's first one moves the stock."""
     order = session.get(Order, order_id, with_for_update=True)
     if order is None:
         raise Wait(f"the order {order_id} is not there yet")

@@ -29,9 +29,9 @@ def subscribe(id: str, price: str, status: str, customer: str = "cus_1") -> str:
         return session.get_one(Customer, "cus_1").plan
 
 
-def check_out(type: str, id: str, status: str, mode: str = "payment") -> tuple[int, list[str]]:
+def check_out(type: str, id: str, status: str, mode: str = "payment", cents: int = 500) -> tuple[int, list[str]]:
     """Delivers a Checkout Session, and returns the customer's credits and the tasks that ran."""
-    checkout = {"id": id, "customer": "cus_1", "mode": mode, "payment_status": status}
+    checkout = {"id": id, "customer": "cus_1", "mode": mode, "payment_status": status, "amount_total": cents}
     outcome = deliver(webhooks, "stripe", f"checkout.session.{type}", {"data": {"object": checkout}})
     with sessions() as session:
         return session.get_one(Customer, "cus_1").credits, outcome.tasks
@@ -48,5 +48,7 @@ def test_the_end_of_an_old_subscription_leaves_the_plan_of_the_new_one() -> None
 def test_only_a_paid_pack_counts_and_only_once() -> None:
     assert check_out("completed", "cs_1", "paid", "subscription") == (0, [])
     assert check_out("completed", "cs_2", "unpaid") == (0, [])
+    assert check_out("completed", "cs_3", "no_payment_required") == (0, [])
+    assert check_out("completed", "cs_4", "paid", cents=0) == (0, [])
     assert check_out("async_payment_succeeded", "cs_2", "paid") == (100, ["send_receipt"])
     assert check_out("completed", "cs_2", "paid") == (100, [])

@@ -17,7 +17,8 @@ func New(db *sql.DB, secret string) (*sekali.Receiver, error) {
 var handlers = []sekali.Handler{
 	// Only the writes through tx happen once.
 
-	// Runs once for every event, in a transaction. Add in SQL, since events run at the same time.
+	// Runs once for every event, in a transaction. Add in SQL, since other code may write too.
+	// Two events can report one payment, so first insert its id into a table with a unique key.
 	// If a row that you need is not there yet, return sekali.Wait("why").
 	sekali.Each{
 		Name: "count", Source: "SOURCE", Types: []string{"*"},

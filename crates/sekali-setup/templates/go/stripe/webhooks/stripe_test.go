@@ -59,7 +59,7 @@ func (s shop) expect(plan string, credits int) {
 	}
 }
 
-func (s shop) deliver(eventType, id string, object map[string]string) error {
+func (s shop) deliver(eventType, id string, object map[string]any) error {
 	payload := map[string]any{"data": map[string]any{"object": object}}
 	event := sekali.TestEvent{Source: "stripe", Type: eventType, Entity: id, Payload: payload, Tx: s.tx}
 	_, err := s.receiver.Deliver(context.Background(), event)
@@ -72,11 +72,11 @@ func (s shop) subscribe(customer, id, price, status string) error {
 	s.check(err)
 	s.exec("delete from stripe_subscriptions where id = $1", id)
 	s.exec("insert into stripe_subscriptions (id, customer, data) values ($1, $2, $3)", id, customer, string(data))
-	return s.deliver("customer.subscription.updated", id, map[string]string{"id": id, "customer": customer, "status": status})
+	return s.deliver("customer.subscription.updated", id, map[string]any{"id": id, "customer": customer, "status": status})
 }
 
-func (s shop) checkOut(step, id, mode, status string) error {
-	checkout := map[string]string{"id": id, "customer": "cus_1", "mode": mode, "payment_status": status}
+func (s shop) checkOut(step, id, mode, status string, cents int) error {
+	checkout := map[string]any{"id": id, "customer": "cus_1", "mode": mode, "payment_status": status, "amount_total": cents}
 	return s.deliver("checkout.session."+step, id, checkout)
 }
 
@@ -95,10 +95,12 @@ func TestTheEndOfAnOldSubscriptionLeavesThePlanOfTheNewOne(t *testing.T) {
 
 func TestOnlyAPaidPackCountsAndOnlyOnce(t *testing.T) {
 	s := openShop(t)
-	s.check(s.checkOut("completed", "cs_1", "subscription", "paid"))
-	s.check(s.checkOut("completed", "cs_2", "payment", "unpaid"))
+	s.check(s.checkOut("completed", "cs_1", "subscription", "paid", 500))
+	s.check(s.checkOut("completed", "cs_2", "payment", "unpaid", 500))
+	s.check(s.checkOut("completed", "cs_3", "payment", "no_payment_required", 500))
+	s.check(s.checkOut("completed", "cs_4", "payment", "paid", 0))
 	s.expect("free", 0)
-	s.check(s.checkOut("async_payment_succeeded", "cs_2", "payment", "paid"))
-	s.check(s.checkOut("completed", "cs_2", "payment", "paid"))
+	s.check(s.checkOut("async_payment_succeeded", "cs_2", "payment", "paid", 500))
+	s.check(s.checkOut("completed", "cs_2", "payment", "paid", 500))
 	s.expect("free", 100)
 }

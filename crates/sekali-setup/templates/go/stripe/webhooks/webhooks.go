@@ -24,12 +24,12 @@ func New(db *sql.DB, secret string) (*sekali.Receiver, error) {
 var handlers = []sekali.Handler{
 	sekali.Latest{
 		Name: "derive_plan", Source: "stripe", Types: []string{"customer.subscription.*"},
-		Group: "subscription", Lock: customerID, Func: derivePlan,
+		Group: "subscription", Func: derivePlan,
 	},
 	sekali.Each{
 		Name: "add_credits", Source: "stripe",
 		Types: []string{"checkout.session.completed", "checkout.session.async_payment_succeeded"},
-		When:  isPaidPack, Lock: customerID, Func: addCredits,
+		When:  isPaidPack, Func: addCredits,
 	},
 	sekali.Latest{
 		Name: "keep_email", Source: "stripe", Types: []string{"customer.created", "customer.updated"},
@@ -44,6 +44,7 @@ type object struct {
 	Email         string
 	Mode          string
 	PaymentStatus string `json:"payment_status"`
+	AmountTotal   int64  `json:"amount_total"`
 }
 
 func objectOf(event sekali.Event) (object, error) {
@@ -52,18 +53,14 @@ func objectOf(event sekali.Event) (object, error) {
 	return payload.Data.Object, err
 }
 
-func customerID(_ context.Context, event sekali.Event) (string, error) {
-	o, err := objectOf(event)
-	return o.Customer, err
-}
-
-// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// An old subscription may end after a new one began, so the plan is derived from all of them.
 // Imports call this too, and would drop a task, so it schedules none.
 func derivePlan(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
-	id, err := customerID(ctx, event)
+	changed, err := objectOf(event)
 	if err != nil {
 		return err
 	}
+	id := changed.Customer
 	subscriptions, err := readMirror(ctx, tx, id)
 	if err != nil {
 		return err
@@ -122,7 +119,7 @@ func emailOf(ctx context.Context, tx *sql.Tx, customer string) (email string, er
 
 func isPaidPack(_ context.Context, event sekali.Event) (bool, error) {
 	checkout, err := objectOf(event)
-	return checkout.Mode == "payment" && checkout.PaymentStatus != "unpaid", err
+	return checkout.Mode == "payment" && checkout.PaymentStatus == "paid" && checkout.AmountTotal > 0, err
 }
 
 // Two events can report one purchase, so it is recorded under the session's id.
@@ -149,7 +146,7 @@ func addCredits(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
 		return err
 	}
 
-	// Add in SQL: the code that spends credits does not take the lock.
+	// Add in SQL: your other code may spend credits at the same time.
 	const update = "update customers set credits = credits + $1 where id = $2"
 	if _, err := tx.ExecContext(ctx, update, pack, checkout.Customer); err != nil {
 		return err

@@ -2,7 +2,5 @@
 
 declare(strict_types=1);
 
-// The other settings keep the package's defaults.
-return [
-    'strict' => true,
-];
+// A setting that is missing here keeps the package's default.
+return [];

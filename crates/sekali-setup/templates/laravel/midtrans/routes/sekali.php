@@ -7,7 +7,7 @@ use Sekali\App\Event;
 
 /** @var Sekali\App\Handlers $webhooks The package provides it, and the route POST /sekali. */
 
-// Midtrans signs the status code, but not the status. Ask its status API before you ship the goods.
+// Midtrans signs the status code, but not the status.
 $isAccepted = fn (Event $event): bool => data_get($event->payload, 'status_code') === '200'
     && data_get($event->payload, 'fraud_status', 'accept') === 'accept';
 
@@ -16,5 +16,8 @@ $isAccepted = fn (Event $event): bool => data_get($event->payload, 'status_code'
 $webhooks->each('midtrans', ['capture', 'settlement'], function (Event $event): void {
     /** @var array{order_id: string, transaction_id: string, gross_amount: string, currency?: string} $paid */
     $paid = $event->payload;
-    Orders::pay($paid['order_id'], $paid['transaction_id'], $paid['gross_amount'], $paid['currency'] ?? 'IDR');
-}, name: 'payTransaction', when: $isAccepted, lock: fn (Event $event): mixed => data_get($event->payload, 'order_id'));
+    // Midtrans can add its fee to the price. The metadata is not signed, so it may only lower the amount.
+    $original = floatval(data_get($paid, 'metadata.extra_info.gross_amount_info.original_amount') ?? INF);
+    $amount = min(floatval($paid['gross_amount']), $original);
+    Orders::pay($paid['order_id'], $paid['transaction_id'], (string) $amount, $paid['currency'] ?? 'IDR');
+}, name: 'payTransaction', when: $isAccepted);

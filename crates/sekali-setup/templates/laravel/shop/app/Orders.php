@@ -12,7 +12,7 @@ use Sekali\App\Wait;
 
 final class Orders
 {
-    /** Records a payment. Only an order's first one moves the stock. Call it under the order's lock. */
+    /** Records a payment. Only an order's first one moves the stock. */
     public static function pay(string $orderId, string $paymentId, string $amount, string $currency): void
     {
         $order = Order::query()->find($orderId);

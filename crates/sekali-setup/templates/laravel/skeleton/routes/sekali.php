@@ -6,7 +6,8 @@ use Sekali\App\Event;
 
 /** @var Sekali\App\Handlers $webhooks The package provides it, and the route POST /sekali. */
 
-// Runs once for every event, in a transaction. Add with increment(), since events run at the same time.
+// Runs once for every event, in a transaction. Add with increment(), since other code may write too.
+// Two events can report one payment, so first insert its id into a table with a unique key.
 // If a row that you need is not there yet, throw new Sekali\App\Wait('why').
 $webhooks->each('SOURCE', '*', function (Event $event): void {
     logger("each $event->id $event->body");

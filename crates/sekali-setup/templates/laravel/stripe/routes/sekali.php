@@ -23,7 +23,7 @@ $customerId = function (Event $event): ?string {
     return $payload['data']['object']['customer'];
 };
 
-// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// An old subscription may end after a new one began, so the plan is derived from all of them.
 // Imports call this too, and would drop a task, so it schedules none.
 $derivePlan = function (Event $event) use ($customerId): void {
     $id = (string) $customerId($event);
@@ -44,14 +44,7 @@ $derivePlan = function (Event $event) use ($customerId): void {
     }
     $customer->update(['plan' => $plan, 'subscription_id' => $subscription['id'] ?? null]);
 };
-$webhooks->latest(
-    'stripe',
-    'customer.subscription.*',
-    $derivePlan,
-    name: 'derivePlan',
-    group: 'subscription',
-    lock: $customerId,
-);
+$webhooks->latest('stripe', 'customer.subscription.*', $derivePlan, name: 'derivePlan', group: 'subscription');
 
 $findCustomer = function (Event $event) use ($customerId): Customer {
     $id = $customerId($event)
@@ -61,18 +54,19 @@ $findCustomer = function (Event $event) use ($customerId): Customer {
 };
 
 $isPaidPack = fn (Event $event): bool => data_get($event->payload, 'data.object.mode') === 'payment'
-    && data_get($event->payload, 'data.object.payment_status') !== 'unpaid';
+    && data_get($event->payload, 'data.object.payment_status') === 'paid'
+    && data_get($event->payload, 'data.object.amount_total') !== 0;
 
 // Two events can report one purchase, so it is recorded under the session's id.
 $webhooks->each('stripe', $checkout, function (Event $event) use ($findCustomer, $pack): void {
     [$id, $customer] = [(string) data_get($event->payload, 'data.object.id'), $findCustomer($event)];
     if (CreditPack::query()->find($id) === null) {
         CreditPack::query()->create(['id' => $id, 'customer_id' => $customer->id, 'credits' => $pack]);
-        // Add in SQL: the code that spends credits does not take the lock.
+        // Add in SQL: your other code may spend credits at the same time.
         Customer::query()->whereKey($customer->id)->increment('credits', $pack);
         $event->after('sendReceipt', $customer->email, $pack);
     }
-}, name: 'addCredits', when: $isPaidPack, lock: $customerId);
+}, name: 'addCredits', when: $isPaidPack);
 
 $webhooks->task('sendReceipt', function (Event $_event, string $to, int $credits): void {
     Mail::raw("You bought $credits credits.", fn (Message $mail): Message => $mail->to($to)->subject('Your receipt'));

@@ -24,6 +24,13 @@ test("an order is paid once and in full", LIMIT, async () => {
     expect(await notify("capture", { fraud_status: "accept" })).toEqual(["paid", 8]);
     expect(await notify("settlement")).toEqual(["paid", 8]);
     expect(await notify("expire", { transaction_id: "t-2", status_code: "202" })).toEqual(["paid", 8]);
+
+    // The buyer may pay Midtrans' fee too, but never less than the price.
+    await transaction.order.update({ where: { id: "order-1" }, data: { status: "pending" } });
+    const metadata = { extra_info: { gross_amount_info: { original_amount: "50000" } } };
+    await expect(notify("settlement", { gross_amount: "50355.00" })).rejects.toThrow(Reject);
+    await expect(notify("settlement", { gross_amount: "25000.00", metadata })).rejects.toThrow(Reject);
+    expect(await notify("settlement", { gross_amount: "50355.00", metadata })).toEqual(["paid", 6]);
     throw ROLL_BACK;
   }, LIMIT);
   await expect(work).rejects.toBe(ROLL_BACK);

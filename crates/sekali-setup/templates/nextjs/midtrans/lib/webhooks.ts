@@ -1,10 +1,14 @@
-import { Handlers } from "sekali-app";
+import { type Event, Handlers } from "sekali-app";
 import { withPrisma } from "sekali-app/prisma";
 import { payOrder } from "./orders";
 import { prisma } from "./prisma";
 
-// With `strict`, a handler's queries through `prisma` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
+// A handler's queries through `prisma` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma) });
+
+// Midtrans can add its fee to the price. The metadata is not signed, so it may only lower the amount.
+const amountWithoutFee = (paid: Event["payload"]): number =>
+  Math.min(paid.gross_amount, paid.metadata?.extra_info?.gross_amount_info?.original_amount ?? Infinity);
 
 // A card is captured and later settled. Other methods are only settled. BI-SNAP has other fields.
 // A failed or expired attempt has no handler. Refunds, chargebacks and cancelled payments are left to you.
@@ -13,9 +17,8 @@ webhooks.each(
   ["capture", "settlement"],
   {
     name: "payTransaction",
-    // Midtrans signs the status code, but not the status. Ask its status API before you ship the goods.
+    // Midtrans signs the status code, but not the status.
     when: ({ payload }) => payload.status_code === "200" && (payload.fraud_status ?? "accept") === "accept",
-    lock: ({ payload }) => payload.order_id,
   },
-  ({ payload }) => payOrder(payload.order_id, payload.transaction_id, payload.gross_amount, payload.currency ?? "IDR"),
+  ({ payload }) => payOrder(payload.order_id, payload.transaction_id, amountWithoutFee(payload), payload.currency ?? "IDR"),
 );

@@ -1,7 +1,7 @@
 import { Reject, Wait } from "sekali-app";
 import { prisma } from "./prisma";
 
-/** Records a payment. Only an order's first one moves the stock. Call it under the order's lock. */
+/** Records a payment. Only an order's first one moves the stock. */
 export async function payOrder(orderId: string, paymentId: string, amount: string | number, currency: string) {
   const order = await prisma.order.findUnique({ where: { id: orderId } });
   if (!order) throw new Wait(`the order ${orderId} is not there yet`);

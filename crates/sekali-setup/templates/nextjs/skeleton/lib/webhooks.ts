@@ -2,9 +2,10 @@ import { Handlers } from "sekali-app";
 import { withPrisma } from "sekali-app/prisma";
 import { prisma } from "./prisma"; // your PrismaClient
 
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma) });
 
-// Runs once for every event. Queries of `prisma` are in its transaction. Add with { increment }, since events overlap.
+// Runs once for every event. Queries of `prisma` are in its transaction. Add with { increment }, since other code may write too.
+// Two events can report one payment, so first insert its id into a table with a unique key.
 // If a row that you need is not there yet, throw new Wait("why"), from "sekali-app".
 webhooks.each("SOURCE", "*", { name: "count" }, async (event) => {
   console.log("each", event.id, event.payload);

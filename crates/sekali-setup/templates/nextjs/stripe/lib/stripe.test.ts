@@ -29,13 +29,15 @@ test("the end of an old subscription leaves the plan of the new one", LIMIT, asy
 test("only a paid pack counts, and only once", LIMIT, async () => {
   const work = prisma.$transaction(async (transaction) => {
     await transaction.customer.create({ data: { id: "cus_1", email: "buyer@example.com" } });
-    const checkOut = async (type: string, id: string, status: string, mode = "payment") => {
-      const object = { id, customer: "cus_1", mode, payment_status: status };
+    const checkOut = async (type: string, id: string, status: string, mode = "payment", cents = 500) => {
+      const object = { id, customer: "cus_1", mode, payment_status: status, amount_total: cents };
       const { tasks } = await deliver(webhooks, "stripe", `checkout.session.${type}`, { data: { object } }, { transaction });
       return [(await transaction.customer.findUniqueOrThrow({ where: { id: "cus_1" } })).credits, tasks];
     };
     expect(await checkOut("completed", "cs_1", "paid", "subscription")).toEqual([0, []]);
     expect(await checkOut("completed", "cs_2", "unpaid")).toEqual([0, []]);
+    expect(await checkOut("completed", "cs_3", "no_payment_required")).toEqual([0, []]);
+    expect(await checkOut("completed", "cs_4", "paid", "payment", 0)).toEqual([0, []]);
     expect(await checkOut("async_payment_succeeded", "cs_2", "paid")).toEqual([100, ["sendReceipt"]]);
     expect(await checkOut("completed", "cs_2", "paid")).toEqual([100, []]);
     throw ROLL_BACK;

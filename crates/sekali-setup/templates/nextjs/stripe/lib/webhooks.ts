@@ -3,17 +3,17 @@ import { withPrisma } from "sekali-app/prisma";
 import { planOf, type Subscription } from "./plan";
 import { prisma } from "./prisma";
 
-// With `strict`, a handler's queries through `prisma` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
+// A handler's queries through `prisma` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma) });
 
 const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
 
 const customerId = (event: Event): string | null => event.payload.data.object.customer;
 
-// An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+// An old subscription may end after a new one began, so the plan is derived from all of them.
 // Imports call this too, and would drop a task, so it schedules none.
-webhooks.latest("stripe", "customer.subscription.*", { name: "derivePlan", group: "subscription", lock: customerId }, async (event) => {
+webhooks.latest("stripe", "customer.subscription.*", { name: "derivePlan", group: "subscription" }, async (event) => {
   const id: string = event.payload.data.object.customer;
   const rows = await prisma.stripeSubscription.findMany({ where: { customer: id } });
   if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
@@ -33,16 +33,16 @@ async function findCustomer(event: Event) {
 
 function isPaidPack(event: Event) {
   const checkout = event.payload.data.object;
-  return checkout.mode === "payment" && checkout.payment_status !== "unpaid";
+  return checkout.mode === "payment" && checkout.payment_status === "paid" && checkout.amount_total !== 0;
 }
 
 // Two events can report one purchase, so it is recorded under the session's id.
-webhooks.each("stripe", CHECKOUT, { name: "addCredits", when: isPaidPack, lock: customerId }, async (event) => {
+webhooks.each("stripe", CHECKOUT, { name: "addCredits", when: isPaidPack }, async (event) => {
   const { id } = event.payload.data.object;
   const customer = await findCustomer(event);
   if (await prisma.creditPack.findUnique({ where: { id } })) return;
   await prisma.creditPack.create({ data: { id, customerId: customer.id, credits: PACK } });
-  // Add in SQL: the code that spends credits does not take the lock.
+  // Add in SQL: your other code may spend credits at the same time.
   await prisma.customer.update({ where: { id: customer.id }, data: { credits: { increment: PACK } } });
   event.after(sendReceipt, customer.email, PACK);
 });

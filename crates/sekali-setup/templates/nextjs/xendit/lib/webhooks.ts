@@ -3,8 +3,8 @@ import { withPrisma } from "sekali-app/prisma";
 import { payOrder } from "./orders";
 import { prisma } from "./prisma";
 
-// With `strict`, a handler's queries through `prisma` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
+// A handler's queries through `prisma` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma) });
 
 // A failed or expired attempt has no handler, so it changes nothing. Refunds and chargebacks are left to you.
 webhooks.each(

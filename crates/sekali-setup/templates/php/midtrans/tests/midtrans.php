@@ -43,4 +43,11 @@ assertSame(['pending', 10], $notify('capture', ['fraud_status' => 'challenge']))
 assertSame(['paid', 8], $notify('capture', ['fraud_status' => 'accept']));
 assertSame(['paid', 8], $notify('settlement'));
 assertSame(['paid', 8], $notify('expire', ['transaction_id' => 't-2', 'status_code' => '202']));
+
+// The buyer may pay Midtrans' fee too, but never less than the price.
+query("update orders set status = 'pending' where id = 'order-1'");
+$fee = ['metadata' => ['extra_info' => ['gross_amount_info' => ['original_amount' => '50000']]]];
+assertThrows(Reject::class, fn (): mixed => $notify('settlement', ['gross_amount' => '50355.00']));
+assertThrows(Reject::class, fn (): mixed => $notify('settlement', ['gross_amount' => '25000.00'] + $fee));
+assertSame(['paid', 6], $notify('settlement', ['gross_amount' => '50355.00'] + $fee));
 echo "passed\n";

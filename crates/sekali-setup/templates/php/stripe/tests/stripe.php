@@ -34,9 +34,10 @@ $subscribe = function (string $id, string $price, string $status, string $custom
 };
 
 // Delivers a Checkout Session, and returns the customer's credits and the tasks that ran.
-$checkOut = function (string $type, string $id, string $status, string $mode = 'payment') use ($webhooks): array {
-    $object = ['id' => $id, 'customer' => 'cus_1', 'mode' => $mode, 'payment_status' => $status];
-    $outcome = Testing::deliver($webhooks, 'stripe', "checkout.session.$type", ['data' => ['object' => $object]]);
+$checkOut = function (string $type, string $id, string $status, array $changes = []) use ($webhooks): array {
+    $object = ['id' => $id, 'customer' => 'cus_1', 'mode' => 'payment', 'payment_status' => $status];
+    $payload = ['data' => ['object' => $changes + $object + ['amount_total' => 500]]];
+    $outcome = Testing::deliver($webhooks, 'stripe', "checkout.session.$type", $payload);
     return [query("select credits from customers where id = 'cus_1'")->fetchColumn(), $outcome->tasks];
 };
 
@@ -47,8 +48,10 @@ assertSame('basic', $subscribe('sub_old', 'price_Pro', 'canceled'));
 assertThrows(Wait::class, fn (): mixed => $subscribe('sub_other', 'price_Pro', 'active', 'cus_unknown'));
 
 // Only a paid pack counts, and only once.
-assertSame([0, []], $checkOut('completed', 'cs_1', 'paid', 'subscription'));
+assertSame([0, []], $checkOut('completed', 'cs_1', 'paid', ['mode' => 'subscription']));
 assertSame([0, []], $checkOut('completed', 'cs_2', 'unpaid'));
+assertSame([0, []], $checkOut('completed', 'cs_3', 'no_payment_required'));
+assertSame([0, []], $checkOut('completed', 'cs_4', 'paid', ['amount_total' => 0]));
 assertSame([100, ['sendReceipt']], $checkOut('async_payment_succeeded', 'cs_2', 'paid'));
 assertSame([100, []], $checkOut('completed', 'cs_2', 'paid'));
 echo "passed\n";

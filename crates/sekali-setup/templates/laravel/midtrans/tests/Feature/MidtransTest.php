@@ -17,6 +17,9 @@ final class MidtransTest extends TestCase
 {
     use DatabaseTransactions;
 
+    /** What Midtrans adds to a notification if the buyer pays its fee. */
+    private const FEE = ['metadata' => ['extra_info' => ['gross_amount_info' => ['original_amount' => '50000']]]];
+
     protected function setUp(): void
     {
         parent::setUp();
@@ -44,6 +47,23 @@ final class MidtransTest extends TestCase
     {
         $this->expectException(Reject::class);
         $this->notify('settlement', ['gross_amount' => '49999.99']);
+    }
+
+    public function testTheBuyerMayPayTheFee(): void
+    {
+        self::assertSame(['paid', 8], $this->notify('settlement', ['gross_amount' => '50355.00'] + self::FEE));
+    }
+
+    public function testAHigherAmountWithoutAFeeIsRejected(): void
+    {
+        $this->expectException(Reject::class);
+        $this->notify('settlement', ['gross_amount' => '50355.00']);
+    }
+
+    public function testMetadataCannotRaiseTheAmount(): void
+    {
+        $this->expectException(Reject::class);
+        $this->notify('settlement', ['gross_amount' => '25000.00'] + self::FEE);
     }
 
     public function testAnotherCurrencyIsRejected(): void

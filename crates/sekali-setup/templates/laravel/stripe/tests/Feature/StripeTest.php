@@ -32,8 +32,10 @@ final class StripeTest extends TestCase
 
     public function testOnlyAPaidPackCountsAndOnlyOnce(): void
     {
-        self::assertSame([0, []], $this->checkOut('completed', 'cs_1', 'paid', 'subscription'));
+        self::assertSame([0, []], $this->checkOut('completed', 'cs_1', 'paid', ['mode' => 'subscription']));
         self::assertSame([0, []], $this->checkOut('completed', 'cs_2', 'unpaid'));
+        self::assertSame([0, []], $this->checkOut('completed', 'cs_3', 'no_payment_required'));
+        self::assertSame([0, []], $this->checkOut('completed', 'cs_4', 'paid', ['amount_total' => 0]));
         self::assertSame([100, ['sendReceipt']], $this->checkOut('async_payment_succeeded', 'cs_2', 'paid'));
         self::assertSame([100, []], $this->checkOut('completed', 'cs_2', 'paid'));
     }
@@ -55,11 +57,14 @@ final class StripeTest extends TestCase
         return Customer::query()->whereKey('cus_1')->value('plan');
     }
 
-    /** @return list<mixed> the customer's credits, and the tasks that ran */
-    private function checkOut(string $type, string $id, string $status, string $mode = 'payment'): array
+    /**
+     * @param array<string, mixed> $changes
+     * @return list<mixed> the customer's credits, and the tasks that ran
+     */
+    private function checkOut(string $type, string $id, string $status, array $changes = []): array
     {
-        $object = ['id' => $id, 'customer' => 'cus_1', 'mode' => $mode, 'payment_status' => $status];
-        $payload = ['data' => ['object' => $object]];
+        $object = ['id' => $id, 'customer' => 'cus_1', 'mode' => 'payment', 'payment_status' => $status];
+        $payload = ['data' => ['object' => $changes + $object + ['amount_total' => 500]]];
         $outcome = Testing::deliver($this->webhooks(), 'stripe', "checkout.session.$type", $payload);
         return [Customer::query()->whereKey('cus_1')->value('credits'), $outcome->tasks];
     }

@@ -4,7 +4,8 @@
 class WebhookHandlers < Sekali::Handlers
   # Only the writes to the database of your models happen once.
 
-  # Runs once for every event, in a transaction. Add with increment!, since events run at the same time.
+  # Runs once for every event, in a transaction. Add with increment!, since other code may write too.
+  # Two events can report one payment, so first insert its id into a table with a unique key.
   # If a row that you need is not there yet, raise Wait, "why".
   each :count, source: "SOURCE", types: "*" do |event|
     Rails.logger.info("each #{event.id} #{event.type}")

@@ -6,10 +6,9 @@ class WebhookHandlers < Sekali::Handlers
   CHECKOUT = %w[checkout.session.completed checkout.session.async_payment_succeeded].freeze
   CUSTOMER = %w[customer.created customer.updated].freeze
 
-  # An old subscription may end after a new one began, so the plan is derived from all of them, under a lock.
+  # An old subscription may end after a new one began, so the plan is derived from all of them.
   # Imports call this too, and would drop a task, so it schedules none.
-  latest :derive_plan, source: "stripe", types: "customer.subscription.*", group: "subscription",
-                       lock: :customer_id do |event|
+  latest :derive_plan, source: "stripe", types: "customer.subscription.*", group: "subscription" do |event|
     subscriptions = StripeSubscription.where(customer: customer_id(event)).map(&:data)
     raise Reject, "the mirror lacks this subscription; does Sekali write to this database?" if subscriptions.empty?
 
@@ -21,12 +20,12 @@ class WebhookHandlers < Sekali::Handlers
   end
 
   # Two events can report one purchase, so it is recorded under the session's id.
-  each :add_credits, source: "stripe", types: CHECKOUT, when: :paid_pack?, lock: :customer_id do |event|
+  each :add_credits, source: "stripe", types: CHECKOUT, when: :paid_pack? do |event|
     customer = find_customer(event)
     return if CreditPack.exists?(id: object(event)[:id])
 
     CreditPack.create!(id: object(event)[:id], customer:, credits: PACK)
-    # This adds in SQL: the code that spends credits does not take the lock.
+    # This adds in SQL: your other code may spend credits at the same time.
     customer.increment!(:credits, PACK)
     event.after(:send_receipt, customer.email, PACK)
   end
@@ -56,7 +55,10 @@ class WebhookHandlers < Sekali::Handlers
 
   # @param event [Sekali::Event]
   # @return [Boolean]
-  def paid_pack?(event) = object(event)[:mode] == "payment" && object(event)[:payment_status] != "unpaid"
+  def paid_pack?(event)
+    checkout = object(event)
+    checkout[:mode] == "payment" && checkout[:payment_status] == "paid" && checkout[:amount_total] != 0
+  end
 
   # @param event [Sekali::Event]
   # @return [Customer]

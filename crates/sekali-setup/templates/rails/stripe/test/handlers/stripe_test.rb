@@ -17,6 +17,8 @@ class StripeTest < ActiveSupport::TestCase
   test "only a paid pack counts, and only once" do
     assert_equal [0, []], check_out("completed", "cs_1", "paid", mode: "subscription")
     assert_equal [0, []], check_out("completed", "cs_2", "unpaid")
+    assert_equal [0, []], check_out("completed", "cs_3", "no_payment_required")
+    assert_equal [0, []], check_out("completed", "cs_4", "paid", amount_total: 0)
     assert_equal [100, ["send_receipt"]], check_out("async_payment_succeeded", "cs_2", "paid")
     assert_equal [100, []], check_out("completed", "cs_2", "paid")
   end
@@ -32,8 +34,8 @@ class StripeTest < ActiveSupport::TestCase
   end
 
   # Delivers a Checkout Session, and returns the customer's credits and the tasks that ran.
-  def check_out(type, id, payment_status, mode: "payment")
-    object = { id:, customer: "cus_1", mode:, payment_status: }
+  def check_out(type, id, payment_status, mode: "payment", amount_total: 500)
+    object = { id:, customer: "cus_1", mode:, payment_status:, amount_total: }
     outcome = deliver(WebhookHandlers, "stripe", "checkout.session.#{type}", { data: { object: } })
     [@customer.reload.credits, outcome.tasks]
   end
