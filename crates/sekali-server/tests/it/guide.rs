@@ -16,7 +16,7 @@ use sekali_testkit::nats::Nats;
 use sekali_testkit::postgres::Postgres;
 use sekali_testkit::rabbitmq::RabbitMq;
 use sekali_testkit::redis::Redis;
-use sekali_testkit::{free_port, python};
+use sekali_testkit::{free_port, python, run};
 use tempfile::TempDir;
 
 use crate::docs::{manual, read, section};
@@ -265,7 +265,63 @@ fn billing_with_django() {
     let server = Postgres::start(&[]);
     let mut page = with_python(APPLICATION);
     page.env.push(("DATABASE_URL", server.database()));
-    page.play(&manual("use/django-billing"));
+
+    // The purchase also comes under a second event id, and another checkout is free.
+    let text = manual("use/django-billing");
+    let purchase = text.lines().find(|line| line.starts_with("  event 3 "));
+    let purchase = purchase.unwrap();
+    let twin = purchase.replace("event 3", "event 6");
+    let free = purchase
+        .replace("event 3", "event 7")
+        .replace("\"cs_1\"", "\"cs_2\", \"amount_total\": 0");
+    page.play(&text.replace(purchase, &[purchase, &twin, &free].join("\n")));
+}
+
+/// Runs the README's handler on the models of the page for switching. Prints the credits after a
+/// trial's invoice, a paid one, the same one under another event id, and the next one.
+const INVOICES: &str = r#"
+import django
+from django.conf import settings
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "app.db"}
+settings.configure(INSTALLED_APPS=["sekali_app.django", "billing"], DATABASES={"default": database})
+django.setup()
+
+from billing.models import Account, CreditedInvoice
+from django.core.management import call_command
+from django.db.models import F
+from sekali_app import Wait
+from sekali_app.django import Handlers
+from sekali_app.testing import deliver
+
+webhooks = Handlers(secret="fake-secret-of-the-readme")
+HANDLER
+call_command("migrate", run_syncdb=True, verbosity=0)
+Account.objects.create(email="buyer@example.com", stripe_customer_id="cus_1")
+for number, (id, total) in enumerate([("in_1", 0), ("in_2", 900), ("in_2", 900), ("in_3", 900)]):
+    invoice = {"id": id, "customer": "cus_1", "total": total}
+    deliver(webhooks, "stripe", "invoice.paid", {"data": {"object": invoice}}, id=f"evt_{number}")
+    print(Account.objects.get().credits, end=" ")
+"#;
+
+#[test]
+#[ignore = "needs the programs of the guide"]
+fn the_handler_of_the_readme_credits_each_paid_invoice_once() {
+    let first_code = |page: &str| {
+        let code = blocks(page).find(|(language, _)| *language == "python");
+        code.unwrap().1
+    };
+    let page = with_python(APPLICATION);
+    page.write("billing/__init__.py", "");
+    page.write("billing/models.py", &first_code(&manual("use/switch")));
+    let handler = first_code(&read("README.md"));
+    page.write("invoices.py", &INVOICES.replace("HANDLER", &handler));
+
+    let credits = run(Command::new(DJANGO.join("python"))
+        .arg("invoices.py")
+        .current_dir(page.folder.path())
+        .envs(page.env.iter().map(|(name, value)| (name, value))));
+    assert_eq!(credits.trim(), "0 100 100 200");
 }
 
 #[test]
@@ -305,6 +361,12 @@ fn the_code_of_the_guides_is_what_init_writes() {
             assert!(files.contains(&text), "init does not write:\n{text}");
         }
     }
+
+    // The shop's own tests show that this function never raises an amount.
+    let shop = written("django/midtrans/webhooks.py");
+    let mut definitions = shop.split("\n\n\n");
+    let without_fee = definitions.find(|text| text.contains("def amount_without_fee"));
+    assert!(manual("use/switch-midtrans").contains(without_fee.unwrap()));
 }
 
 #[test]

@@ -233,7 +233,10 @@ fn the_guide_takes_a_stripe_business_live() {
         } else if block.contains("return 503") {
             to_retry.push(pay("in_3"));
         } else if block.contains("proxy_pass") {
-            to_retry.push(pay("in_5"));
+            // One invoice comes under two event ids, and another is that of a free trial.
+            to_retry.extend([pay("in_5"), pay("in_5")]);
+            stripe.account().object("in_7")["total"] = json!(0);
+            to_retry.push(pay("in_7"));
             to_retry.push(stripe.change(
                 "customer.subscription.deleted",
                 "sub_2",
@@ -248,7 +251,7 @@ fn the_guide_takes_a_stripe_business_live() {
             outdated["data"]["object"]["status"] = json!("active");
             to_retry.push(outdated);
             to_retry.iter().chain(&to_retry).for_each(deliver);
-            business.wait_for_handlers(302);
+            business.wait_for_handlers(304);
             business.assert_all_is_well();
         }
     });
@@ -295,10 +298,15 @@ fn the_guide_takes_a_midtrans_shop_live() {
     publish(transaction("order-1", "settlement", "200"));
     publish(transaction("order-2", "expire", "407"));
     publish(transaction("order-3", "settlement", "200"));
-    let pay = |order| {
+    let pay = |order, fee: u32| {
         let in_jakarta = jiff::Timestamp::from_second(now() + 7 * 3600).unwrap();
         let time = in_jakarta.strftime("%F %T").to_string();
-        let settlement = transaction(order, "settlement", "200");
+        let mut settlement = transaction(order, "settlement", "200");
+        if fee > 0 {
+            settlement["gross_amount"] = json!(format!("{}.00", 10_000 + fee));
+            let amounts = json!({ "original_amount": "10000" });
+            settlement["metadata"] = json!({ "extra_info": { "gross_amount_info": amounts } });
+        }
         publish(with(settlement, "transaction_time", &time))
     };
 
@@ -327,14 +335,15 @@ fn the_guide_takes_a_midtrans_shop_live() {
         } else if block.starts_with("python manage.py migrate") {
             application = Some(business.deploy());
             // The old view lowers the stock, but Midtrans does not get its answer.
-            to_retry.push(pay("before"));
+            to_retry.push(pay("before", 0));
             business.send_to_old_view(&to_retry[0]);
         } else if block.contains("return 503") {
             // This notification never arrives.
-            pay("gap");
+            pay("gap", 0);
         } else if block.contains("proxy_pass") {
             business.wait_for_handlers(1);
-            to_retry.push(pay("after"));
+            // This buyer pays Midtrans' fee too.
+            to_retry.push(pay("after", 71));
             for notification in to_retry.iter().chain(&to_retry) {
                 business.send_to_sekali("midtrans", json, notification);
             }
