@@ -4,10 +4,11 @@ use std::io::{BufRead as _, BufReader};
 
 use regex_lite::Regex;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::console::form_key;
 use crate::support::{Connection, Group, Reply, Start, assert_has, eventually, now_ms};
+use crate::test_command::Ended;
 
 /// Runs a query for one number in the database of the demo in the folder `demo`.
 fn number(start: &Start, sql: &str) -> i64 {
@@ -70,6 +71,25 @@ fn the_demo_proves_three_systems_on_one_screen() {
         "only the delayed ones arrive late"
     );
     start.succeeds(&["check", "--strict=all", "--config", "demo/sekali.toml"]);
+
+    assert_each_paid_invoice_earns_credits_once(start);
+}
+
+/// Tests the demo's file with a trial's invoice, and with a paid one under two event ids.
+fn assert_each_paid_invoice_earns_credits_once(start: Start) {
+    let mut events = String::new();
+    for (number, id, total) in [(1, "in_1", 0), (2, "in_2", 900), (3, "in_2", 900)] {
+        let invoice = json!({ "id": id, "object": "invoice", "customer": "cus_1", "status": "paid", "currency": "usd", "total": total });
+        let event = json!({ "id": format!("evt_{number}"), "type": "invoice.paid", "created": 1_767_225_600 + number, "livemode": true, "data": { "object": invoice } });
+        events += &format!("{event}\n");
+    }
+
+    let start = start.file("invoices.jsonl", events);
+    let line = "test --config demo/sekali.toml --source stripe --database sqlite:test.db --json \
+        invoices.jsonl";
+    let ended = Ended::of(&start, &Vec::from_iter(line.split(' ')));
+    let accounts = &ended.expect(0, &[]).json()["rows"]["accounts"];
+    assert_eq!(accounts[0]["credits"], "100");
 }
 
 #[test]

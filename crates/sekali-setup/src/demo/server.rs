@@ -20,8 +20,9 @@ const CONFIG: &str = include_str!("../../demo/sekali.toml");
 /// The example `research-sync`, whose source is part of the demo.
 const RESEARCH_CONFIG: &str = include_str!("../../demo/research.toml");
 const RESEARCH_TABLES: &str = include_str!("../../demo/research.sql");
-const ACCOUNTS_TABLE: &str =
-    "create table if not exists accounts (customer text primary key, credits integer not null);";
+const CREDIT_TABLES: &str = "\
+    create table if not exists accounts (customer text primary key, credits integer not null);\n\
+    create table if not exists credited_invoices (id text primary key);";
 const MIRRORED_KINDS: [&str; 3] = ["customer", "subscription", "invoice"];
 const DATABASE_FILE: &str = "demo.db";
 
@@ -63,7 +64,7 @@ impl DemoServer {
             .replace("{now}", &time(Clock::System.now_ms()))
             .replace("{mirror}", mirror.effects.trim_start())
             .replace("{research}", &research_source()?);
-        let schema = [ACCOUNTS_TABLE, "", &mirror.sql, RESEARCH_TABLES].join("\n");
+        let schema = [CREDIT_TABLES, "", &mirror.sql, RESEARCH_TABLES].join("\n");
         let files = [
             ("sekali.toml", config.as_str()),
             ("schema.sql", &schema),
