@@ -54,11 +54,24 @@ func keepPlan(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
 }
 
 func addCredits(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
-	var purchase struct{ Credits int }
+	var purchase struct {
+		ID      string `json:"purchase"`
+		Credits int
+	}
 	if err := json.Unmarshal(event.Payload, &purchase); err != nil {
 		return err
 	}
-	result, err := tx.ExecContext(ctx, "update accounts set credits = credits + $1 where id = $2", purchase.Credits, event.Entity)
+
+	// Two events can report one purchase, so it is recorded under its own id.
+	result, err := tx.ExecContext(ctx, "insert into purchases (id) values ($1) on conflict do nothing", purchase.ID)
+	if err != nil {
+		return err
+	}
+	if rows, err := result.RowsAffected(); err != nil || rows == 0 {
+		return err
+	}
+
+	result, err = tx.ExecContext(ctx, "update accounts set credits = credits + $1 where id = $2", purchase.Credits, event.Entity)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 // Credits each payment once, whatever comes twice: ACCOUNTS_SECRET=whsec_… node app.mjs
 //
-// The ledger is a file with a line for each payment, which is on the disk before it is answered. In a database, insert the key
+// The ledger is a file with a line for each payment, which is on the disk before it is answered. In a database, insert its id
 // and the credit in one transaction.
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, truncateSync, writeSync } from "node:fs";
@@ -17,7 +17,7 @@ if (existsSync(path)) {
   truncateSync(path, Buffer.byteLength(whole));
   for (const line of whole.split("\n").filter(Boolean)) {
     const credit = JSON.parse(line);
-    ledger.set(credit.key, credit);
+    ledger.set(credit.payment, credit);
   }
 }
 const file = openSync(path, "a");
@@ -31,12 +31,12 @@ function isSigned(headers, body) {
   return isFresh && given.length === expected.length && timingSafeEqual(given, expected);
 }
 
-function credit(key, { account, amount }) {
-  if (ledger.has(key)) return;
-  const entry = { key, account, amount };
+function credit({ payment, account, amount }) {
+  if (ledger.has(payment)) return;
+  const entry = { payment, account, amount };
   writeSync(file, JSON.stringify(entry) + "\n");
   fsyncSync(file);
-  ledger.set(key, entry);
+  ledger.set(payment, entry);
 }
 
 createServer(async (request, response) => {
@@ -46,6 +46,6 @@ createServer(async (request, response) => {
   }
   const body = Buffer.concat(await request.toArray());
   if (!isSigned(request.headers, body)) return response.writeHead(401).end("not from Sekali");
-  credit(request.headers["idempotency-key"], JSON.parse(body));
+  credit(JSON.parse(body));
   response.end("credited");
 }).listen(Number(process.env.PORT ?? 8001), "127.0.0.1");

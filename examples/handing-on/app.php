@@ -1,7 +1,7 @@
 <?php
 // Credits each payment once, whatever comes twice: ACCOUNTS_SECRET=whsec_… php -S 127.0.0.1:8001 app.php
 //
-// The ledger is a file with a line for each payment, which is on the disk before it is answered. In a database, insert the key
+// The ledger is a file with a line for each payment, which is on the disk before it is answered. In a database, insert its id
 // and the credit in one transaction.
 declare(strict_types=1);
 
@@ -28,12 +28,11 @@ if (!$is_signed || abs(time() - (int) $sent) >= 300) {
     exit('not from Sekali');
 }
 
-$key = $_SERVER['HTTP_IDEMPOTENCY_KEY'];
-if (!in_array($key, array_column($credits, 'key'), true)) {
-    $event = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
+$event = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
+if (!in_array($event['payment'], array_column($credits, 'payment'), true)) {
     ftruncate($ledger, strlen($whole));
     fseek($ledger, strlen($whole));
-    fwrite($ledger, json_encode(['key' => $key] + $event) . "\n");
+    fwrite($ledger, json_encode($event) . "\n");
     fsync($ledger);
 }
 echo 'credited';

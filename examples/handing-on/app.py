@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 SECRET = base64.b64decode(os.environ["ACCOUNTS_SECRET"].removeprefix("whsec_"))
 TABLES = """
-create table if not exists taken (key text primary key);
+create table if not exists taken (payment text primary key);
 create table if not exists accounts (id text primary key, balance integer not null);
 """
 
@@ -19,10 +19,10 @@ def connect():
     return sqlite3.connect(os.environ.get("ACCOUNTS_FILE", "accounts.db"), timeout=10)
 
 
-def credit(key, event):
-    """Keeps the key with the credit, in one transaction: both are there, or neither."""
+def credit(event):
+    """Keeps the payment's id with the credit, in one transaction: both are there, or neither."""
     with connect() as db:
-        if db.execute("insert or ignore into taken values (?)", [key]).rowcount:
+        if db.execute("insert or ignore into taken values (?)", [event["payment"]]).rowcount:
             db.execute(
                 "insert into accounts values (?, ?)"
                 " on conflict (id) do update set balance = balance + excluded.balance",
@@ -36,7 +36,7 @@ class Events(BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         if self.is_signed(body):
-            credit(self.headers["Idempotency-Key"], json.loads(body))
+            credit(json.loads(body))
             self.answer(200, "credited")
         else:
             self.answer(401, "not from Sekali")

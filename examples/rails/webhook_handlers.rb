@@ -13,7 +13,12 @@ class WebhookHandlers < Sekali::Handlers
     raise Wait, "the account is not there yet" if account.nil? && event.waited < 1.hour
     raise Reject, "the account has not come within an hour" if account.nil?
 
-    # This adds in SQL, since two purchases may run at the same time.
+    # Two events can report one purchase, so it is recorded under its own id.
+    code = event.payload.fetch(:purchase)
+    return if Purchase.exists?(code:)
+
+    Purchase.create!(code:)
+    # This adds in SQL: your other code may spend credits at the same time.
     account.increment!(:credits, event.payload.fetch(:credits))
   end
 end

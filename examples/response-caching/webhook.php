@@ -17,7 +17,8 @@ if (!hash_equals($expected, $_SERVER['HTTP_WEBHOOK_SIGNATURE'] ?? '')) {
 
 $event = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
 if ($event['event'] === 'payment.succeeded') {
-    // Credit the balance here. Keep $_SERVER['HTTP_IDEMPOTENCY_KEY'] beside the entry, so that it is made once.
+    // This only logs the request's key. To credit a balance, insert the payment's id into a table
+    // with a unique key, and add in SQL in the same transaction.
     file_put_contents(getenv('LEDGER') ?: 'php://stderr', $_SERVER['HTTP_IDEMPOTENCY_KEY'] . "\n", FILE_APPEND);
 }
 echo json_encode(['status' => 'success', 'message' => "Event {$event['event']} processed"]);

@@ -5,7 +5,7 @@ import { Handlers, Wait } from "sekali-app";
 import { withPg } from "sekali-app/pg";
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on("error", console.error);
-const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
+const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
 
 // The gateway sends no time, so the order's own state decides what an event may do.
 // A payment counts even after an expiry. If the item has sold out by then, its stock becomes negative.
@@ -25,9 +25,10 @@ webhooks.each("gateway", "*", async function moveOrder(event, tx) {
   if (!step) return;
   await tx.query("update orders set status = $1 where id = $2", [step.to, event.entity]);
   await tx.query("update inventory set stock = stock + $1 where sku = $2", [step.stock, order.sku]);
+  if (step.to === "PAID") event.after(sendReceipt);
 });
 
-webhooks.after("gateway", "SUCCESS", function sendReceipt(event) {
+const sendReceipt = webhooks.task("sendReceipt", (event) => {
   console.log("a receipt for", event.entity);
 });
 

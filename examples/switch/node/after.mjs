@@ -5,7 +5,7 @@ import { Handlers } from "sekali-app";
 import { withPg } from "sekali-app/pg";
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
+const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
 
 webhooks.each("gateway", "*", async function record(event, tx) {
   await tx.query("insert into ledger (event_id) values ($1)", [event.id]);

@@ -10,7 +10,7 @@ use Sekali\App\Handlers;
 
 require_once __DIR__ . '/../vendor/autoload.php';
 
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), new PDO((string) getenv('DATABASE_DSN')), strict: true);
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), new PDO((string) getenv('DATABASE_DSN')));
 
 $webhooks->each('gateway', '*', function (Event $event, PDO $database): array {
     $database->prepare('insert into ledger (event_id) values (?)')->execute([$event->id]);

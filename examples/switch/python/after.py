@@ -8,7 +8,7 @@ from sekali_app import Event
 from sekali_app.dbapi import Handlers
 
 DATABASE = os.environ["DATABASE_URL"].removeprefix("sqlite:")
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], connect=lambda: sqlite3.connect(DATABASE), strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], connect=lambda: sqlite3.connect(DATABASE))
 
 
 @webhooks.each("gateway", "*")

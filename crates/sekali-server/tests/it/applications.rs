@@ -108,10 +108,12 @@ fn credits_once(language: &'static str) {
     let port = free_port();
     let (mut application, mut server) = (Application::start(port, language), start(port));
     for round in 0..3 {
-        at_once(4, |_| {
+        // Each payment comes under two event ids, and each event comes twice.
+        at_once(4, |sender| {
+            let twin = sender % 2;
             for number in 0..PAYMENTS {
                 let body = format!(
-                    r#"{{"id":"evt_{round}_{number}","event":"payment.succeeded","customer":"c{}","amount":5}}"#,
+                    r#"{{"id":"evt_{round}_{number}_{twin}","payment_id":"p_{round}_{number}","event":"payment.succeeded","customer":"c{}","amount":5}}"#,
                     number % 7
                 );
                 assert!(send(&server, &body).status < 300);
@@ -129,7 +131,7 @@ fn credits_once(language: &'static str) {
     }
     let sent = "select count(*) from webhook_outbox where processing_status = 'processed'";
     eventually("all payments are handed on", || {
-        server.count(sent, &[]) == 3 * PAYMENTS as i64
+        server.count(sent, &[]) == 2 * 3 * PAYMENTS as i64
     });
     assert_eq!(application.balance(), 3.0 * PAYMENTS as f64 * 5.0);
     let forged = "POST /events HTTP/1.1\r\nHost: test\r\nContent-Length: 2\r\n\r\n{}";

@@ -8,7 +8,7 @@ from sekali_app.django import Handlers
 
 from .models import Author, Document
 
-webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"])
 urlpatterns = [path("sekali", webhooks.view)]
 
 

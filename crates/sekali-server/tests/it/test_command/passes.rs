@@ -107,7 +107,7 @@ fn the_examples_pass(store: &TestStore) {
     assert_eq!(payments["rows"]["orders"][1]["status"], "PAID");
     test("handing-on", &[&file("handing-on/events.jsonl")]).expect(
         0,
-        &[r#"evt_2 (payment.succeeded) would be sent to accounts: {"account":"c-1","amount":50}"#],
+        &[r#"evt_2 (payment.succeeded) would be sent to accounts: {"payment":"p-2","account":"c-1","amount":50}"#],
     );
     test(
         "response-caching",
