@@ -66,7 +66,7 @@ class Attempt:
                 is_taken = await store.lock_receipt(self.tx, self.event.key, self.token)
             else:
                 is_taken = await self._open_receipt()
-        if database.is_strict and probe.connection is not None and not probe.has_seen_connection:
+        if database.needs_hook and probe.connection is not None and not probe.has_seen_connection:
             cause = database.hook_error or "it did not see the library's own statement"
             raise Unavailable(f"strict cannot work, because the hook that watches statements does not: {cause}")
         self.request.has_reached_tables |= not is_taken

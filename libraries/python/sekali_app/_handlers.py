@@ -33,7 +33,9 @@ class BaseHandlers(ABC):
 
     `secret` may be a list while it is being rotated. With `destination`, requests for any other are refused.
     `once_table` names a table in whose column `idempotency_key` an earlier handler stored the keys of a forward.
-    With `strict`, a handler's write beside the event's transaction fails the event.
+
+    A handler's write beside the event's transaction fails the event, unless `strict` is False.
+    If `strict` is True, handlers also refuse to run while the hook that sees such writes does not work.
     """
 
     is_async: ClassVar[bool] = False
@@ -44,12 +46,14 @@ class BaseHandlers(ABC):
         secret: str | Sequence[str],
         destination: str | None = None,
         once_table: str | None = None,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else list(secret or [])
         if not self._secrets or not all(isinstance(key, str) and key.strip() for key in self._secrets):
             raise ValueError("the secret is empty; use the one of Sekali's destination, such as SEKALI_APP_SECRET")
-        self._destination, self._once_table, self._is_strict = destination, once_table, bool(strict)
+        self._destination, self._once_table = destination, once_table
+        self._is_strict = strict is None or bool(strict)
+        self._needs_hook = bool(strict)
         self._handlers: list[Handler] = []
         self._tasks: dict[str, Callable[..., object]] = {}
         self._hook_error: Exception | None = None
@@ -66,6 +70,7 @@ class BaseHandlers(ABC):
 
         It skips an event for which `when` is false. Events with one key from `lock` run one after another.
         If another one commits while `prepare` runs, `prepare` runs again.
+        Without `lock`, the key is the event's customer, or else its entity, and `prepare` runs once.
         """
         return lambda function: self._add(function, Handler("each", "", function, source, types, when, prepare, lock))
 
@@ -129,7 +134,7 @@ class BaseHandlers(ABC):
         return
 
     def _install_hook(self, install: Callable[[], None]) -> None:
-        """Keeps a failure for the answers of strict handlers, so that the application still starts."""
+        """Keeps a failure for the answers of handlers that need the hook, so that the application still starts."""
         try:
             install()
         except Exception as error:
@@ -164,6 +169,7 @@ class BaseHandlers(ABC):
             begin=partial(self._begin, is_test),
             is_async=self.is_async,
             is_strict=self._is_strict,
+            needs_hook=self._needs_hook,
             hook_error=self._hook_error,
             once_table=self._once_table,
             convert_response=self._convert_response,
@@ -217,6 +223,8 @@ class BaseHandlers(ABC):
     async def _prune(self, days: int) -> int:
         if days < 1:
             raise ValueError("receipts must be kept for at least one day")
+        await self._prune_locks()
+
         before, total = int(time.time()) - days * 86400, 0
         while True:
             async with self._begin(False) as tx:
@@ -224,6 +232,21 @@ class BaseHandlers(ABC):
             if not deleted:
                 return total
             total += deleted
+
+    async def _prune_locks(self) -> None:
+        ids = [""]
+        while True:
+            async with self._begin(False) as tx:
+                ids = await store.read_empty_locks(tx, ids[-1])
+            if not ids:
+                return
+            try:
+                async with self._begin(False) as tx:
+                    await store.delete_empty_locks(tx, ids)
+            except Exception as error:
+                # Locks that are in use are left to the next run.
+                if not store.is_contention(error):
+                    raise
 
     def _wait_for(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine that never suspends, without an event loop."""

@@ -37,6 +37,8 @@ class Plan:
     locks: set[str] = field(default_factory=set)
     watched_locks: dict[str, str] = field(default_factory=dict)
     """The locks of handlers that have a `prepare`, each with the name of the first such handler."""
+    default_lock: str | None = None
+    """The lock of the event's customer or entity, if a handler has no `lock` and no other takes that one."""
     errors: dict[str, Exception] = field(default_factory=dict)
     """The errors of `when`, `by` and `lock`, by handler. They count only if that handler still has to run."""
 
@@ -47,6 +49,13 @@ class Plan:
         self.locks.add(lock)
         if handler.prepare:
             self.watched_locks.setdefault(lock, handler.name)
+
+    def add_default_lock(self, head: Mapping[str, Any]) -> None:
+        key = head.get("customer") or head["entity"]
+        is_needed = any(handler.lock is None for handler in self.inside)
+        if key and is_needed and _lock_id(key) not in self.locks:
+            self.default_lock = _lock_id(key)
+            self.locks.add(self.default_lock)
 
     def repeat(self, key: str, stored: str) -> Outcome:
         """Returns the outcome for an event that has a receipt."""
@@ -89,6 +98,7 @@ async def make_plan(request: Request, matching: Sequence[Handler]) -> Plan:
     plan.inside = [handler for handler in chosen.values() if handler.kind != "after"]
     plan.after = [handler for handler in chosen.values() if handler.kind == "after"]
     plan.skipped = list(dict.fromkeys(handler.name for handler in matching if handler.name not in chosen))
+    plan.add_default_lock(request.head)
     return plan
 
 

@@ -45,6 +45,7 @@ class Database:
     begin: Callable[[], AbstractAsyncContextManager[store.Transaction]]
     is_async: bool
     is_strict: bool
+    needs_hook: bool
     hook_error: Exception | None
     once_table: str | None
     convert_response: Callable[[object], object]

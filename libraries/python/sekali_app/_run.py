@@ -47,7 +47,7 @@ class Run:
         self.pending: list[Call] = []
         self.finished_tasks: list[str] = []
         self._is_locking = False
-        self._seen_tokens: dict[str, str | None] = {}
+        self._seen_tokens: dict[str, str] = {}
         """The token that each watched lock had before `prepare`."""
 
     async def finish(self) -> Outcome:
@@ -127,15 +127,27 @@ class Run:
 
     async def _take_locks(self, tx: store.Transaction) -> None:
         self._is_locking = True
-        # In sorted order, so that two events cannot wait for each other, and before a read takes
-        # its snapshot.
-        for key in sorted(self.plan.locks):
-            if key not in self.plan.watched_locks:
-                await store.take_lock(tx, key)
-            elif not await store.take_unchanged_lock(tx, key, self._seen_tokens[key]):
-                self._is_locking = False
-                raise _Overtaken(self.plan.watched_locks[key])
+        try:
+            # In sorted order, so that two events cannot wait for each other, and before a read
+            # takes its snapshot.
+            for key in sorted(self.plan.locks):
+                await self._take_lock(tx, key)
+        except Exception as error:
+            # One busy customer must not pause the destination.
+            self.request.has_reached_tables |= store.is_contention(error)
+            raise
         self._is_locking = False
+
+    async def _take_lock(self, tx: store.Transaction, key: str) -> None:
+        if key == self.plan.default_lock:
+            # SQLite has one writer, and the receipt is written before any handler reads.
+            if tx.dialect != "sqlite":
+                await store.take_lock_keeping_token(tx, key)
+        elif key not in self.plan.watched_locks:
+            await store.take_lock(tx, key)
+        elif not await store.take_unchanged_lock(tx, key, self._seen_tokens[key]):
+            self._is_locking = False
+            raise _Overtaken(self.plan.watched_locks[key])
 
     async def _follow_up(self) -> None:
         """Runs the pending calls, and then the `after` handlers. One that fails does not hold up the others."""

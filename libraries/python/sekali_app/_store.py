@@ -10,8 +10,8 @@ from typing import Any, Literal, Protocol
 
 Dialect = Literal["postgresql", "mysql", "sqlite"]
 _INTO_POSITIONS = "into sekali_positions (id, token, entity, entity_order, time_order)"
-_POSITION = f"{_INTO_POSITIONS} values (?, ?, ?, ?, ?)"
-_INSERT_POSITION = f"insert {_POSITION}"
+_INSERT_POSITION = f"insert {_INTO_POSITIONS} values (?, ?, ?, ?, ?)"
+_EMPTY_LOCKS = "from sekali_positions where token = '' and entity = ''"
 _IS_NEWER = "case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end"
 _OR_MOVE_ON_MYSQL = (
     f"on duplicate key update entity_order = if({_IS_NEWER}, ?, entity_order), entity = if({_IS_NEWER}, ?, entity), "
@@ -117,26 +117,31 @@ async def finish_call(tx: Transaction, key: str) -> bool:
 async def take_lock(tx: Transaction, key: str) -> None:
     """Waits for the lock's holder. The write also fails a transaction whose snapshot is older than that commit."""
     token = secrets.token_hex(16)
+    await tx.execute(f"{_insert_or_update(tx)} token = ?", [key, token, "", "", "", token])
+
+
+async def take_lock_keeping_token(tx: Transaction, key: str) -> None:
+    """Takes a lock as `take_lock` does, but makes no `prepare` run again. A new row gets an empty token."""
+    await tx.execute(f"{_insert_or_update(tx)} token = sekali_positions.token", [key, "", "", "", ""])
+
+
+def _insert_or_update(tx: Transaction) -> str:
     conflict = "on duplicate key update" if tx.dialect == "mysql" else "on conflict (id) do update set"
-    await tx.execute(f"{_INSERT_POSITION} {conflict} token = ?", [key, token, "", "", "", token])
+    return f"{_INSERT_POSITION} {conflict}"
 
 
-async def read_lock(tx: Transaction, key: str) -> str | None:
-    """Returns the token of the lock's last holder that has committed, if there was one."""
+async def read_lock(tx: Transaction, key: str) -> str:
+    """Returns the lock's last committed token. A missing row counts as an empty token."""
     rows = await tx.fetch("select token from sekali_positions where id = ?", [key])
-    return str(rows[0][0]) if rows else None
+    return str(rows[0][0]) if rows else ""
 
 
-async def take_unchanged_lock(tx: Transaction, key: str, seen: str | None) -> bool:
-    """Takes the lock, unless another event has committed under it since `read_lock` returned `seen`."""
-    token = secrets.token_hex(16)
-    if seen is not None:
-        sql = "update sekali_positions set token = ? where id = ? and token = ?"
-        return await tx.execute(sql, [token, key, seen]) == 1
-
-    # With `on duplicate key update`, some MySQL drivers would count an existing row too.
-    sql = f"insert ignore {_POSITION}" if tx.dialect == "mysql" else f"insert {_POSITION} on conflict do nothing"
-    return await tx.execute(sql, [key, token, "", "", ""]) == 1
+async def take_unchanged_lock(tx: Transaction, key: str, seen: str) -> bool:
+    """Takes the lock, unless another event has changed its token since `read_lock` returned `seen`."""
+    if not seen:
+        await take_lock_keeping_token(tx, key)
+    sql = "update sekali_positions set token = ? where id = ? and token = ?"
+    return await tx.execute(sql, [secrets.token_hex(16), key, seen]) == 1
 
 
 async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str]) -> bool:
@@ -187,14 +192,25 @@ async def prune_some(tx: Transaction, before: int) -> int:
     return await tx.execute(f"delete from sekali_receipts where id in (select id from ({old}) as old_ones)", [before])
 
 
+async def read_empty_locks(tx: Transaction, after_id: str) -> list[str]:
+    """Returns the ids of the next locks whose token is empty. Such a row means the same as none."""
+    rows = await tx.fetch(f"select id {_EMPTY_LOCKS} and id > ? order by id limit 500", [after_id])
+    return [str(row[0]) for row in rows]
+
+
+async def delete_empty_locks(tx: Transaction, ids: Sequence[str]) -> None:
+    """Takes ids, because on MySQL a `delete` locks every row that it scans."""
+    await tx.execute(f"delete {_EMPTY_LOCKS} and id in ({', '.join('?' * len(ids))})", ids)
+
+
 def is_conflict(error: BaseException) -> bool:
     """Returns whether the database asks for the transaction to be run again."""
     return _has_code(error, ("40001", "40P01", 1020, 1213, "database is locked"))
 
 
 def is_contention(error: BaseException) -> bool:
-    """Returns whether a statement on PostgreSQL has conflicted with another transaction, or timed out."""
-    return is_conflict(error) or _has_code(error, ("55P03", "57014"))
+    """Returns whether a statement has conflicted with another transaction, or timed out."""
+    return is_conflict(error) or _has_code(error, ("55P03", "57014", 1205))
 
 
 def _has_code(error: BaseException | None, codes: Sequence[object], depth: int = 0) -> bool:

@@ -21,7 +21,7 @@ _DIALECTS: dict[str, Dialect] = {
 class Handlers(SyncHandlers):
     """Handlers that get `(event, cursor)`. `connect` returns a new connection, which is closed afterwards.
 
-    A driver has no hook that sees other connections, so `strict` refuses nothing here.
+    A driver has no hook that sees other connections, so a write to one is not refused.
     """
 
     def __init__(
@@ -31,7 +31,7 @@ class Handlers(SyncHandlers):
         connect: Callable[[], Any],
         destination: str | None = None,
         once_table: str | None = None,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> None:
         super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self._connect = connect

@@ -31,7 +31,7 @@ class Handlers(SyncHandlers):
         sessions: Callable[[], Session],
         destination: str | None = None,
         once_table: str | None = None,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> None:
         super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self.sessions = sessions
@@ -70,7 +70,7 @@ class AsyncHandlers(BaseHandlers):
         sessions: Callable[[], "AsyncSession"],
         destination: str | None = None,
         once_table: str | None = None,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> None:
         super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self.sessions = sessions

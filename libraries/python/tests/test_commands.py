@@ -25,7 +25,7 @@ def test_handlers_are_listed_with_any_result(webhooks):
     webhooks.each("shop", "paid", "sent.*")(lambda event, cursor: 1 / 0)
     assert "handlers" not in send(webhooks)
     listed = [{"name": "<lambda>", "kind": "each", "source": "shop", "types": ["paid", "sent.*"]}]
-    assert pick(send(webhooks, wants_handlers=True), "result", "handlers", "strict") == ("failed", listed, False)
+    assert pick(send(webhooks, wants_handlers=True), "result", "handlers", "strict") == ("failed", listed, True)
 
 
 def test_only_runs_a_missed_handler_once(webhooks, sql):

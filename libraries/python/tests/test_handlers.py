@@ -126,6 +126,14 @@ def test_a_function_that_would_not_run_is_refused(webhooks):
         deliver(webhooks, "shop", "paid", {})
 
 
+def test_prune_deletes_only_the_locks_without_a_token(webhooks, sql):
+    numbers = "with recursive n(i) as (select 1 union all select i + 1 from n where i < 600)"
+    sql(f"{numbers} insert into sekali_positions select i, '', '', '', '' from n")
+    sql("insert into sekali_positions values ('lock', 'token', '', '', ''), ('position', '', 'entity', '1', '1')")
+    assert webhooks.prune() == 0
+    assert sql("select id from sekali_positions order by id") == ["lock", "position"]
+
+
 def test_the_command_migrates_and_prunes(tmp_path):
     def command(*arguments):
         return subprocess.check_output([sys.executable, "-m", "sekali_app", *arguments], cwd=tmp_path, text=True)

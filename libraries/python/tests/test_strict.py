@@ -58,7 +58,7 @@ def add_group(name):
 
 
 @both_databases
-@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize("strict", [None, True, False])
 def test_django_sees_a_write_that_a_router_sends_elsewhere(settings, strict):
     settings.DATABASE_ROUTERS = [Router()]
     webhooks = django.Handlers(secret=SECRET, strict=strict)
@@ -70,9 +70,11 @@ def test_django_sees_a_write_that_a_router_sends_elsewhere(settings, strict):
         if event.attempt == 1:
             raise Wait("not yet")
 
-    assert pick(send(webhooks), "result", "beside") == (("failed", []) if strict else ("wait", ["pay"]))
-    assert Group.objects.count() == (0 if strict else 1)
-    if strict:
+    assert pick(send(webhooks), "result", "beside") == (("wait", ["pay"]) if strict is False else ("failed", []))
+    assert Group.objects.count() == (1 if strict is False else 0)
+    if strict is not False:
+        with pytest.raises(RuntimeError, match=r"outside\(fn\)"):
+            deliver(webhooks, "shop", "paid", {})
         assert 'wrote to the database "billing"' in send(webhooks, attempt=2)["error"]["message"]
 
 
@@ -102,8 +104,8 @@ def test_django_refuses_the_transaction_within_outside(db):
         deliver(webhooks, "shop", "paid", {})
 
 
-@pytest.mark.parametrize("strict", [True, False])
-def test_a_hook_that_fails_stops_only_strict_handlers(transactional_db, monkeypatch, strict):
+@pytest.mark.parametrize("strict", [None, True, False])
+def test_a_hook_that_fails_stops_handlers_only_if_strict_is_true(transactional_db, monkeypatch, strict):
     monkeypatch.setattr(django, "_watch", lambda *_, **__: 1 / 0)
     monkeypatch.setattr(django, "connection_created", None)
     monkeypatch.setattr(django.connections["default"], "execute_wrappers", [])
@@ -150,12 +152,12 @@ def on_sqlalchemy(tmp_path, other, strict):
     return webhooks
 
 
-@pytest.mark.parametrize("strict", [True, False])
+@pytest.mark.parametrize("strict", [None, True, False])
 def test_sqlalchemy_sees_a_write_that_would_be_flushed_at_the_commit(tmp_path, other, strict):
     webhooks = on_sqlalchemy(tmp_path, other, strict)
     webhooks.each("shop", "*")(lambda event, session: session.add(Audit()))
-    assert pick(send(webhooks), "result", "beside") == (("failed", []) if strict else ("done", ["<lambda>"]))
-    assert count_audits(other) == (0 if strict else 1)
+    assert pick(send(webhooks), "result", "beside") == (("done", ["<lambda>"]) if strict is False else ("failed", []))
+    assert count_audits(other) == (1 if strict is False else 0)
 
 
 def test_sqlalchemy_refuses_a_second_connection_but_not_another_thread(tmp_path, other):

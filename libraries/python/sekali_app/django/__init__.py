@@ -30,7 +30,7 @@ class Handlers(SyncHandlers):
         using: str = DEFAULT_DB_ALIAS,
         destination: str | None = None,
         once_table: str | None = None,
-        strict: bool = False,
+        strict: bool | None = None,
     ) -> None:
         super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self._using = using
