@@ -1,6 +1,6 @@
 /** Begins and ends the library's transactions, within a share of the pool and a time limit. */
 
-import { type Database, ignore, Transaction } from "./database.js";
+import { type Database, ignore, type Strict, Transaction } from "./database.js";
 import { Slots } from "./slots.js";
 
 export const DEFAULT_TIMEOUT_MS = 30_000;
@@ -19,18 +19,18 @@ export type Begin<Tx extends object> = <T>(work: Work<Tx, T>) => Promise<T>;
 type Around<Tx> = <T>(work: (tx: Tx) => Promise<T>) => Promise<T>;
 
 /** Returns the function that runs work in a new transaction. */
-export function transactions<Tx extends object>(database: Database<Tx>, isStrict: boolean, connections: number | undefined): Begin<Tx> {
+export function transactions<Tx extends object>(database: Database<Tx>, strict: Strict, connections: number | undefined): Begin<Tx> {
   const half = database.poolSize ? Math.max(1, Math.floor(database.poolSize / 2)) : CAUTIOUS_CONNECTIONS;
   // SQLite has one writer, and a second one would block the thread on which the first has to
   // finish.
   const limit = database.dialect === "sqlite" ? 1 : (connections ?? half);
   const slots = Slots.of(database.hook?.clients[0] ?? database);
   const around: Around<Tx> = (work) => database.transaction(database.dialect === "mysql" ? (tx) => withoutAutocommit(database, tx, work) : work);
-  return limited(database, isStrict, (work) => slots.run(limit, () => around(work)), true);
+  return limited(database, strict, (work) => slots.run(limit, () => around(work)), true);
 }
 
 /** Returns the function that runs work in a savepoint of a test's transaction. */
-export function savepoints<Tx extends object>(database: Database<Tx>, isStrict: boolean, outer: Tx): Begin<Tx> {
+export function savepoints<Tx extends object>(database: Database<Tx>, strict: Strict, outer: Tx): Begin<Tx> {
   const around: Around<Tx> = async (work) => {
     await database.execute(outer, "savepoint sekali", []);
     return work(outer).catch(async (error) => {
@@ -38,7 +38,7 @@ export function savepoints<Tx extends object>(database: Database<Tx>, isStrict: 
       throw error;
     });
   };
-  return limited(database, isStrict, around, false);
+  return limited(database, strict, around, false);
 }
 
 /**
@@ -63,13 +63,13 @@ async function withoutAutocommit<Tx extends object, T>(database: Database<Tx>, t
  * Runs work in a transaction that `around` opens, within the time limit.
  * Tells that transaction how it has ended.
  */
-function limited<Tx extends object>(database: Database<Tx>, isStrict: boolean, around: Around<Tx>, commits: boolean): Begin<Tx> {
-  const timeoutMs = database.timeoutMs ?? (isStrict ? DEFAULT_TIMEOUT_MS : undefined);
+function limited<Tx extends object>(database: Database<Tx>, strict: Strict, around: Around<Tx>, commits: boolean): Begin<Tx> {
+  const timeoutMs = database.timeoutMs ?? (strict === false ? undefined : DEFAULT_TIMEOUT_MS);
   return async <T>(work: Work<Tx, T>): Promise<T> => {
     const limit = new TimeLimit(timeoutMs);
     let transaction: Transaction<Tx> | undefined;
     const inside = async (tx: Tx): Promise<T> => {
-      transaction = new Transaction(database, tx, isStrict);
+      transaction = new Transaction(database, tx, strict);
       try {
         return await limit.on(work(transaction));
       } catch (error) {

@@ -38,7 +38,7 @@ export interface Database<Tx extends object> {
 export interface Hook<Tx> {
   /** What the hook passes to `scopeOf`: the primary, and then any replicas. */
   clients: readonly object[];
-  /** Returns what the hook needs to send a statement into `tx`. Throws if that is not there. */
+  /** Returns what the hook needs to send a statement into `tx`, if that is there. */
   connection(tx: Tx): unknown;
   /** Each uses the client as an application would, and changes nothing. */
   probes: Record<Use, readonly (() => unknown)[]>;
@@ -51,14 +51,19 @@ export interface Hook<Tx> {
 export type Use = "statement" | "connection";
 
 export interface AdapterOptions {
-  /** How long a transaction may take. With `strict` or Prisma, the default is 30 s. */
+  /** How long a transaction may take. The default is 30 s. */
   timeoutMs?: number;
 }
+
+/** The setting `strict`. If it is undefined, handlers are strict as long as the hook works. */
+export type Strict = boolean | undefined;
 
 /** An open transaction, as the library uses it. */
 export class Transaction<Tx extends object> {
   readonly dialect: Dialect;
   readonly hook: Hook<object> | undefined;
+  /** Whether statements through the application's own client join it. */
+  readonly isStrict: boolean;
   readonly guard: Guard;
   /** What handlers get. It refuses every use once they are done. */
   readonly forHandlers: Tx;
@@ -71,12 +76,13 @@ export class Transaction<Tx extends object> {
   constructor(
     private readonly database: Database<Tx>,
     private readonly tx: Tx,
-    readonly isStrict: boolean,
+    strict: Strict,
   ) {
     this.dialect = database.dialect;
     this.hook = database.hook as Hook<object> | undefined;
-    if (isStrict && !this.hook?.connection(tx)) throw new Error("`strict` cannot work, because the transaction does not show its connection; upgrade sekali-app");
-    this.guard = new Guard(tx, isStrict);
+    this.isStrict = strict !== false && Boolean(this.hook?.connection(tx));
+    if (strict && !this.isStrict) throw new Error("`strict` cannot work, because the transaction does not show its connection; upgrade sekali-app");
+    this.guard = new Guard(tx, this.isStrict);
     this.forHandlers = watch(this.guard, database.nesting?.(tx, () => this.open(), this.guard) ?? tx);
     this.ending = new Promise((resolve) => {
       this.resolveEnding = resolve;
@@ -125,11 +131,14 @@ export function isConflict(error: unknown): boolean {
   return hasCode(error, ["40001", "40P01", "1020", "1213", "P2034", "SQLITE_BUSY"]);
 }
 
-/**
- * Returns whether a statement on PostgreSQL has conflicted with another transaction, or timed out.
- */
+/** Returns whether a statement has conflicted with another transaction, or timed out. */
 export function isContention(error: unknown): boolean {
-  return isConflict(error) || hasCode(error, ["55P03", "57014"]);
+  return isConflict(error) || hasCode(error, ["55P03", "57014", "1205"]);
+}
+
+/** Returns whether PostgreSQL has refused a statement because an earlier one failed. */
+export function isAborted(error: unknown): boolean {
+  return hasCode(error, ["25P02"]);
 }
 
 /** Each client has its own place for the code. */

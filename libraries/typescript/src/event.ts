@@ -78,6 +78,7 @@ export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | 
   latest_only: boolean;
   wants_response: boolean;
   entity_type: string | null;
+  customer?: string;
   time: string | null;
   received_at: string;
   waited_ms?: number;

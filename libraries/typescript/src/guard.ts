@@ -101,7 +101,7 @@ export class Guard {
   /** Throws if some SQL would begin or end a transaction. */
   expectStatement(text: unknown): void {
     if (typeof text !== "string" || !ENDS_TRANSACTION.test(text)) return;
-    const message = "a handler must not begin or end a transaction; use a savepoint";
+    const message = "a handler must not begin or end a transaction; use a savepoint, or a connection of its own within outside(fn)";
     throw this.isStrict ? this.refuse(message) : new Error(message);
   }
 

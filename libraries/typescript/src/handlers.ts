@@ -4,13 +4,13 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { type Begin, savepoints, transactions } from "./begin.js";
 import { collect, readBody } from "./body.js";
 import { finishCall, type PendingCall, readCalls } from "./calls.js";
-import type { Database } from "./database.js";
+import { type Database, isContention, type Strict } from "./database.js";
 import { type AnyPayload, type Event, type Head, Reject, type Task, Wait } from "./event.js";
 import { DEFAULT_GROUP, type Registered } from "./plan.js";
 import { PROTOCOL, Refused, verify, writeError } from "./protocol.js";
 import { type Failure, Run } from "./run.js";
-import { checkHook } from "./scope.js";
-import { pruneSome, schema } from "./store.js";
+import { findHookProblem } from "./scope.js";
+import { deleteEmptyLocks, pruneSome, readEmptyLocks, schema } from "./store.js";
 
 export const KEEP_DAYS = 400;
 /**
@@ -34,8 +34,9 @@ export interface Settings<Tx extends object> {
   secret: string | undefined | readonly (string | undefined)[];
   database: Database<Tx>;
   /**
-   * Whether statements through the application's own client go into the event's transaction while a
-   * handler runs.
+   * By default, statements through the application's own client go into the event's transaction
+   * while a handler runs, if the library can hook that client. With `true`, handlers refuse to run
+   * if it cannot. With `false`, only `tx` is in the transaction.
    */
   strict?: boolean;
   /**
@@ -56,7 +57,7 @@ export interface Settings<Tx extends object> {
   onError?: (error: unknown, context: ErrorContext) => unknown;
 }
 
-/** Without `strict`, only writes through `tx` are in the event's transaction. */
+/** `tx` is the event's transaction. */
 export type Handler<Tx, Prepared = undefined, Payload = AnyPayload> = (event: Event<Payload>, tx: Tx, prepared: Prepared) => unknown;
 
 type Key = string | number | bigint;
@@ -74,7 +75,8 @@ export interface AfterOptions<Payload = AnyPayload> {
 export interface Options<Prepared, Payload = AnyPayload> extends AfterOptions<Payload> {
   /**
    * Events with one key run one after another, across handlers and sources.
-   * Null and undefined take no lock.
+   * A result of null or undefined takes no lock.
+   * Without this option, the key is the event's customer, or else its entity.
    */
   lock?: (event: Event<Payload>) => Key | null | undefined | Promise<Key | null | undefined>;
   /**
@@ -109,11 +111,12 @@ type Declared<T> = [T][T extends unknown ? 0 : never];
 
 export class Handlers<Tx extends object> {
   private readonly secrets: string[];
-  private readonly begin: Begin<Tx>;
+  private readonly begin: Begin<Tx> = (work) => transactions(this.settings.database, this.strict, this.settings.connections)(work);
   private readonly handlers: Registered<Tx>[] = [];
   private readonly tasks = new Map<string, Task>();
-  private readonly isStrict: boolean;
-  /** Whether the hook is known to work, or is not needed. */
+  /** The setting. If that is missing, this becomes false once the hook turns out not to work. */
+  private strict: Strict;
+  /** Whether the hook has been tested, or is not needed. */
   private isChecked: boolean;
 
   constructor(private readonly settings: Settings<Tx>) {
@@ -121,11 +124,10 @@ export class Handlers<Tx extends object> {
     if (this.secrets.length === 0 || this.secrets.some((secret) => secret.trim() === "")) {
       throw new Error("the secret is empty; use the one of Sekali's destination, such as SEKALI_APP_SECRET");
     }
-    const { database, connections, strict = false } = settings;
+    const { connections, strict } = settings;
     if (connections !== undefined && !(Number.isInteger(connections) && connections > 0)) throw new RangeError("`connections` must be a whole number above 0");
-    this.isStrict = strict;
-    this.isChecked = !strict;
-    this.begin = transactions(database, strict, connections);
+    this.strict = strict;
+    this.isChecked = strict === false;
   }
 
   /** Runs the handler once for every event, late ones too. */
@@ -200,7 +202,7 @@ export class Handlers<Tx extends object> {
     const run = this.start(...verified);
     const result = await this.resultOf(run, head);
     const list = () => this.handlers.map(({ name, kind, source, patterns }) => ({ name, kind, source, types: patterns }));
-    const report = head.wants_handlers && { handlers: list(), strict: this.isStrict };
+    const report = head.wants_handlers && { handlers: list(), strict: this.strict ?? true };
     return [200, { sekali: PROTOCOL, key: head.key, ...result, beside: [...run.notes.beside], outside: [...run.notes.outside], ...report }];
   }
 
@@ -214,6 +216,8 @@ export class Handlers<Tx extends object> {
    */
   async prune(days: number = KEEP_DAYS): Promise<number> {
     if (!(days >= 1)) throw new RangeError("receipts must be kept for at least one day");
+    await this.pruneLocks();
+
     const before = Math.floor(Date.now() / 1000 - days * 86400);
     for (let total = 0; ; ) {
       const deleted = await this.begin((tx) => pruneSome(tx, before));
@@ -244,7 +248,7 @@ export class Handlers<Tx extends object> {
   start(head: Head, body: Uint8Array, outer?: Tx): Run<Tx> {
     const isAsked = ({ kind, name }: Registered<Tx>) => (kind === "latest" || !head.latest_only) && (head.action !== "only" || name === head.handler);
     const { database, onceTable } = this.settings;
-    const begin = outer ? savepoints(database, this.isStrict, outer) : this.begin;
+    const begin: Begin<Tx> = outer ? (work) => savepoints(database, this.strict, outer)(work) : this.begin;
     return new Run({ begin, check: () => this.check(), onceTable, tasks: this.tasks }, this.matching(head.source, head.type).filter(isAsked), head, body);
   }
 
@@ -254,8 +258,24 @@ export class Handlers<Tx extends object> {
     return all.filter(({ name }, index) => all.findIndex((other) => other.name === name) === index);
   }
 
+  private async pruneLocks(afterId = ""): Promise<void> {
+    const ids = await this.begin((tx) => readEmptyLocks(tx, afterId));
+    if (ids.length === 0) return;
+    await this.begin((tx) => deleteEmptyLocks(tx, ids)).catch((error) => {
+      // Locks that are in use are left to the next run.
+      if (!isContention(error)) throw error;
+    });
+    await this.pruneLocks(ids.at(-1));
+  }
+
   private async check(): Promise<void> {
-    if (!this.isChecked) await checkHook(this.settings.database.hook);
+    if (this.isChecked) return;
+    const problem = await findHookProblem(this.settings.database.hook);
+    if (problem && this.strict) throw new Error(`\`strict\` cannot work, because ${problem}; upgrade sekali-app, or remove \`strict\` and write only through tx`);
+    if (problem) {
+      console.warn(`sekali-app: ${problem}. Write only through tx in handlers, because a retry repeats any other write`);
+      this.strict = false;
+    }
     this.isChecked = true;
   }
 

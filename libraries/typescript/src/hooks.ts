@@ -2,7 +2,7 @@
  * Hooks on the drivers below the adapters.
  * Each changes the instance that the application already has, since a wrapper would leak.
  *
- * Installing one never fails. If it does not hold, `checkHook` finds that out.
+ * Installing one never fails. If it does not hold, `findHookProblem` finds that out.
  */
 
 import { AsyncResource } from "node:async_hooks";
@@ -14,7 +14,7 @@ type Callback = (error: unknown, ...results: unknown[]) => void;
 
 /** The methods that are hooks. */
 const hooks = shared("hooks", () => new WeakSet<object>());
-/** The connections that a handler without `strict` has taken from a pool. */
+/** The connections that a handler with `strict: false` has taken from a pool. */
 const lent = shared("lent", () => new WeakMap<object, Scope>());
 
 /** Replaces a method, once. `asUsual` calls the original. */
@@ -82,7 +82,7 @@ export function hookPool(pool: EventEmitter, connect: "connect" | "getConnection
     lent.delete(connection);
     return asUsual(connection);
   });
-  // A pool's own `query` also comes here, so this sees every write of a handler without `strict`.
+  // A pool's own `query` also comes here, so with `strict: false` this sees every write.
   wrap(pool, connect, (asUsual, all) => {
     const scope = scopeOf(pool, "connection");
     if (!scope) return asUsual(...all);

@@ -58,6 +58,17 @@ export async function planFor<Tx>(handler: Registered<Tx>, head: Head, event: Ev
   return plan;
 }
 
+/**
+ * Returns the id of the lock of the event's customer or entity, if a handler has no `lock` and no
+ * other takes that one.
+ */
+export function defaultLock<Tx>(plans: Plan<Tx>[], head: Head): string | undefined {
+  const key = head.customer || head.entity;
+  if (!key || plans.every(({ handler }) => handler.lock)) return undefined;
+  const id = digest("lock", key);
+  return plans.some((plan) => plan.lock === id) ? undefined : id;
+}
+
 function asKey(value: unknown, problem: string): string {
   if (value === "" || !["string", "number", "bigint"].includes(typeof value)) throw new Error(problem);
   return String(value);

@@ -111,7 +111,7 @@ function nestIn(scope: Scope, work: Work, options: Options | undefined, asUsual:
   return scope.whileOpen(async () => {
     // Code that counts on such a level would lose updates in silence.
     if (level && !level.startsWith("Read")) {
-      throw transaction.guard.refuse(`a transaction in a handler is a savepoint, which cannot be ${level}; remove isolationLevel, and give the handler a \`lock\``);
+      throw transaction.guard.refuse(`a transaction in a handler is a savepoint, which cannot be ${level}; remove isolationLevel and rely on the handler's lock, or run it beside the event's transaction with outside(fn)`);
     }
     return nestInPrisma(transaction.guard.tx as PrismaScope, work, () => transaction.open(), transaction.guard);
   }, asUsual);

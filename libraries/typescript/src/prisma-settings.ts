@@ -51,7 +51,7 @@ export function rememberingSettings(guard: Guard, text: string, send: () => Prom
   if (!own || names.length === 0) return send();
   const remember = async (): Promise<void> => {
     for (const name of names) {
-      if (name === undefined) throw guard.refuse("a transaction in a handler is a savepoint, which would keep this setting; write its name into the SQL of set_config, so that the library can restore it");
+      if (name === undefined) throw guard.refuse("a transaction in a handler is a savepoint, which would keep this setting; write its name into the SQL of set_config, so that the library can restore it, or use outside(fn)");
       const [{ value }] = (await query(tx, "select current_setting($1, true) as value", name)) as [{ value: unknown }];
       if (!own.has(name)) own.set(name, value);
     }

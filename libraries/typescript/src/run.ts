@@ -4,12 +4,12 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Begin } from "./begin.js";
 import { type Call, callId, finishCall, insertCall, readCalls, writeCall } from "./calls.js";
-import { isConflict, isContention, type Transaction } from "./database.js";
+import { isAborted, isConflict, isContention, type Transaction } from "./database.js";
 import { type Event, type Head, Reject, readEvent, type Task, Wait } from "./event.js";
-import { type Plan, planFor, type Registered, sortedIds } from "./plan.js";
+import { defaultLock, type Plan, planFor, type Registered, sortedIds } from "./plan.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
 import { currentScope, type Notes, Scope } from "./scope.js";
-import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, lockIfUnchanged, openAndAdvance, openReceipt, readLockToken, readReceipt, wasForwarded } from "./store.js";
+import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, lockIfUnchanged, lockKeepingToken, openAndAdvance, openReceipt, readLockToken, readReceipt, wasForwarded } from "./store.js";
 
 const MAX_TRIES = 8;
 /**
@@ -19,6 +19,7 @@ const MAX_TRIES = 8;
 const LOCK_MS = 10_000;
 /** How often one request runs `prepare` while other events keep committing under its lock. */
 const MAX_PREPARES = 2;
+const CATCHING = "To catch a database error, run its statement in a savepoint, or beside the transaction with outside(fn)";
 
 /** What the handlers did with an event. The lists hold their names. */
 export interface Outcome {
@@ -40,7 +41,7 @@ type Receipt = Pick<Outcome, "ran" | "late" | "response">;
 /** What a run needs of its `Handlers`. */
 export interface Setup<Tx extends object> {
   begin: Begin<Tx>;
-  /** Throws if strict handlers must not run. */
+  /** Tests the hook on the application's client. Throws if handlers must not run without it. */
   check(): Promise<void>;
   onceTable: string | undefined;
   tasks: ReadonlyMap<string, Task>;
@@ -68,13 +69,18 @@ class StalePrepare extends Error {
 /** The lock of a handler that also has a `prepare`. */
 interface WatchedLock {
   handler: string;
-  /** The lock's token before `prepare` began, or null if it had no row. */
-  seenToken: string | null;
+  /** The lock's token before `prepare` began. */
+  seenToken: string;
 }
 
 const nothing = (): Outcome => ({ ran: [], late: [], skipped: [], missed: [], tasks: [], duplicate: false, response: null });
 const parseReceipt = (stored: string | undefined): Receipt => ({ ran: [], late: [], response: null, ...JSON.parse(stored || "{}") });
 const namesIn = ({ ran, late }: Receipt): string[] => [...ran, ...late];
+
+/** Adds the remedy to PostgreSQL's error for a statement that follows a failed one. */
+function explained(error: unknown): unknown {
+  return isAborted(error) ? new Error(`an earlier statement has failed, and ended the event's transaction. ${CATCHING}`, { cause: error }) : error;
+}
 
 export class Run<Tx extends object> {
   outcome = nothing();
@@ -218,10 +224,13 @@ export class Run<Tx extends object> {
   }
 
   private async takeLocks(tx: Transaction<Tx>, token: string): Promise<void> {
-    for (const id of sortedIds(this.inside, "lock")) {
-      this.isOwnFault = true;
-      await this.takeLock(tx, id, token).catch((error) => {
-        this.isOwnFault = isConflict(error);
+    // SQLite has one writer, and the receipt is written before any handler reads.
+    const byDefault = tx.dialect === "sqlite" ? undefined : defaultLock(this.inside, this.head);
+    for (const id of sortedIds(this.inside, "lock").concat(byDefault ?? []).sort()) {
+      const taken = id === byDefault ? lockKeepingToken(tx, id) : this.takeLock(tx, id, token);
+      await taken.catch((error) => {
+        // One busy customer must not pause the destination.
+        this.isOwnFault ||= isContention(error);
         throw error;
       });
     }
@@ -294,7 +303,7 @@ export class Run<Tx extends object> {
     const { wants_response } = this.head;
     tx.open();
     const scope = new Scope(tx, handler.name, this.notes);
-    const value = await scope.run(() => handler.run(this.event, tx.forHandlers, prepared)).catch((error) => Promise.reject(tx.guard.failure ?? error));
+    const value = await scope.run(() => handler.run(this.event, tx.forHandlers, prepared)).catch((error) => Promise.reject(tx.guard.failure ?? explained(error)));
     if (tx.guard.failure) throw tx.guard.failure;
     if (value instanceof Response && value.status >= (wants_response ? 500 : 400)) {
       throw new Error(`it returned the status ${value.status}; to fail, throw an error, Wait or Reject`);
@@ -331,7 +340,7 @@ export class Run<Tx extends object> {
       const isLast = !earlierKey && this.head.action !== "rollback";
       return closeReceipt(tx, key, token, asciiJson({ ran, late, response }), isLast);
     };
-    const problem = "the transaction ended before the commit, so nothing is stored. A handler may have caught a database error without a savepoint";
+    const problem = `the transaction ended before the commit, so nothing is stored. ${CATCHING}`;
     if (!(await write().catch((cause) => Promise.reject(new Error(problem, { cause }))))) {
       if (tx.dialect === "mysql") throw new Error(problem);
       // Every retry would store those writes again.

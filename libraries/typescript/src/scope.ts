@@ -1,9 +1,9 @@
 /**
  * Tells the hooks on the application's own client which handler is running.
  *
- * With `strict`, a hook sends that handler's statements into the event's transaction. Without it,
- * the hook only notes its writes. Only handlers run in a scope. `prepare`, tasks and `after`
- * handlers do not.
+ * A hook sends that handler's statements into the event's transaction. With `strict: false`, it
+ * only notes the writes. Only handlers run in a scope. `prepare`, tasks and `after` handlers do
+ * not.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -123,15 +123,18 @@ export async function outside<T>(work: () => T): Promise<Awaited<T>> {
   return await withoutScope(async () => await work());
 }
 
-/** Throws unless the hook sees each of its probes. They reach the database only if it does not. */
-export async function checkHook(hook: Hook<never> | undefined): Promise<void> {
-  const remedy = "upgrade sekali-app, or remove `strict` and write only through tx";
-  if (!hook) throw new Error(`\`strict\` needs a hook on the database's driver, and this one has none; ${remedy}`);
+/**
+ * Returns why the hook does not work, unless it sees each of its probes.
+ * They reach the database only if it does not.
+ */
+export async function findHookProblem(hook: Hook<never> | undefined): Promise<string | undefined> {
+  if (!hook) return "the library has no hook for the database's driver";
   for (const [use, probes] of Object.entries(hook.probes)) {
     for (const send of probes) {
       const probe: Probe = { seen: null };
       await storage.run(probe, async () => await send()).catch(ignore);
-      if (probe.seen !== use) throw new Error(`\`strict\` cannot work, because a ${use} got past the hook on the database's client; ${remedy}`);
+      if (probe.seen !== use) return `a ${use} got past the hook on the database's client`;
     }
   }
+  return undefined;
 }

@@ -10,8 +10,7 @@ import type { Head } from "./event.js";
 export type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
 
 const INTO_RECEIPTS = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
-const INTO_POSITIONS = "into sekali_positions (id, token, entity, entity_order, time_order)";
-const INSERT_POSITION = `insert ${INTO_POSITIONS}`;
+const INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order)";
 
 /** The token of a call that has not run yet. */
 export const PENDING = "pending";
@@ -120,29 +119,34 @@ export async function wasForwarded(tx: Tx, table: string, onceKey: string): Prom
  * The row changes, so a waiter with an older snapshot has to start again.
  */
 export async function lock(tx: Tx, id: string, token: string): Promise<void> {
-  const orUpdate = tx.dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
-  await tx.execute(`${INSERT_POSITION} values (?, ?, '', '', '') ${orUpdate} token = ?`, [id, token, token]);
-}
-
-/** Returns the token of the last event that committed under a lock, or null if none has. */
-export async function readLockToken(tx: Tx, id: string): Promise<string | null> {
-  const [row] = await tx.query("select token from sekali_positions where id = ?", [id]);
-  return row ? String(Object.values(row)[0]) : null;
+  await tx.execute(`${insertOrUpdateLock(tx)} token = ?`, [id, token, token]);
 }
 
 /**
- * Takes a lock as `lock` does. Returns false if another event has committed under it since
+ * Takes a lock as `lock` does, but makes no `prepare` run again. A new row gets an empty token.
+ */
+export async function lockKeepingToken(tx: Tx, id: string): Promise<void> {
+  await tx.execute(`${insertOrUpdateLock(tx)} token = sekali_positions.token`, [id, ""]);
+}
+
+function insertOrUpdateLock(tx: Tx): string {
+  const orUpdate = tx.dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
+  return `${INSERT_POSITION} values (?, ?, '', '', '') ${orUpdate}`;
+}
+
+/** Returns a lock's last committed token. A missing row counts as an empty token. */
+export async function readLockToken(tx: Tx, id: string): Promise<string> {
+  const [row] = await tx.query("select token from sekali_positions where id = ?", [id]);
+  return row ? String(Object.values(row)[0]) : "";
+}
+
+/**
+ * Takes a lock as `lock` does. Returns false if another event has changed its token since
  * `readLockToken` returned `seen`.
  */
-export async function lockIfUnchanged(tx: Tx, id: string, token: string, seen: string | null): Promise<boolean> {
-  if (seen !== null) {
-    return (await tx.execute("update sekali_positions set token = ? where id = ? and token = ?", [token, id, seen])) === 1;
-  }
-
-  // With `on duplicate key update`, MySQL's drivers would count a row that was only found.
-  const into = `${INTO_POSITIONS} values (?, ?, '', '', '')`;
-  const sql = tx.dialect === "mysql" ? `insert ignore ${into}` : `insert ${into} on conflict do nothing`;
-  return (await tx.execute(sql, [id, token])) === 1;
+export async function lockIfUnchanged(tx: Tx, id: string, token: string, seen: string): Promise<boolean> {
+  if (seen === "") await lockKeepingToken(tx, id);
+  return (await tx.execute("update sekali_positions set token = ? where id = ? and token = ?", [token, id, seen])) === 1;
 }
 
 /** Moves a position to this event and locks it. Returns false if a newer event has it. */
@@ -162,4 +166,17 @@ export async function advance(tx: Tx, id: string, token: string, { entity, posit
 export function pruneSome(tx: Tx, beforeSeconds: number): Promise<number> {
   const old = `select id from sekali_receipts where created_at < ? and token <> '${PENDING}' limit 1000`;
   return tx.execute(`delete from sekali_receipts where id in (select id from (${old}) as old_ones)`, [beforeSeconds]);
+}
+
+const EMPTY_LOCKS = "from sekali_positions where token = '' and entity = ''";
+
+/** Returns the ids of the next locks whose token is empty. Such a row means the same as none. */
+export async function readEmptyLocks(tx: Tx, afterId: string): Promise<string[]> {
+  const rows = await tx.query(`select id ${EMPTY_LOCKS} and id > ? order by id limit 500`, [afterId]);
+  return rows.map((row) => String(Object.values(row as object)[0]));
+}
+
+/** Takes ids, because on MySQL a `delete` locks every row that it scans. */
+export async function deleteEmptyLocks(tx: Tx, ids: string[]): Promise<void> {
+  await tx.execute(`delete ${EMPTY_LOCKS} and id in (${ids.map(() => "?").join(", ")})`, ids);
 }

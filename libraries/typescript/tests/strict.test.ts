@@ -26,7 +26,7 @@ describe.each(stacks)("%s", (name, connect) => {
   const nests = test.skipIf(name === "pg" || name === "mysql2");
 
   /** Returns an application whose one handler does what its event's type names in `ways`. */
-  async function setUp(ways, { strict = true, size = 4, timeoutMs = undefined } = {}) {
+  async function setUp(ways, { strict = undefined, size = 4, timeoutMs = undefined } = {}) {
     const stack = await connect(size, { timeoutMs });
     onTestFinished(stack.close);
     const webhooks = new Handlers({ secret, database: stack.database, strict });
@@ -148,7 +148,7 @@ describe.each(stacks)("%s", (name, connect) => {
     expect(await count()).toBe(1);
   });
 
-  onServers("without strict, statements go where they went, and the answer names a writer", async () => {
+  onServers("with strict: false, statements go where they went, and the answer names a writer", async () => {
     const ways = {
       read: ({ count }) => count(),
       own: ({ database, tx }) => database.execute(tx, "insert into ledger values ('own')", []),
@@ -278,12 +278,51 @@ describe.each(stacks)("%s", (name, connect) => {
     expect(fetches.filter((id) => id === "slow")).toHaveLength(2);
   });
 
-  test("strict handlers are unavailable if the hook is gone", async () => {
-    const { webhooks, client, count } = await setUp({ pay: ({ add }) => add("one") });
+  function unhook(client) {
     const hooked = client._originalClient ?? client;
     // The methods of the class remain. postgres.js has none.
     if (name === "drizzleOnPostgresJs") hooked.begin = async () => {};
     else for (const method of ["_request", "query", "execute"]) delete hooked[method];
+  }
+
+  // Without its `begin`, postgres.js has no transactions.
+  test.skipIf(name === "drizzleOnPostgresJs")("by default, handlers still write through tx if the hook is gone", async () => {
+    const { webhooks, client, count } = await setUp({ pay: ({ database, tx }) => database.execute(tx, "insert into ledger values ('one')", []) });
+    unhook(client);
+    expect(await ask(webhooks, { wants_handlers: true })).toMatchObject({ result: "done", strict: false });
+    expect(await count()).toBe(1);
+  });
+
+  test("by default, a database without a hook works", async () => {
+    const { database } = await setUp({});
+    const webhooks = new Handlers({ secret, database: { ...database, hook: undefined } });
+    webhooks.each("shop", "*", ignore);
+    expect(await ask(webhooks, { wants_handlers: true })).toMatchObject({ result: "done", strict: false });
+  });
+
+  test.skipIf(dialect !== "postgresql")("the failure after a caught error names outside", async () => {
+    const pay = async ({ event, add }) => {
+      await add("twice");
+      await add("twice").catch(ignore);
+      if (event.id === "goes on") await add("next");
+    };
+    const { send } = await setUp({ pay });
+    for (const id of ["ends", "goes on"]) await expect(send("pay", id), id).rejects.toThrow("outside(fn)");
+  });
+
+  test("prune deletes only the locks without a token", async () => {
+    const { webhooks, database } = await setUp({});
+    const rows = [...Array(600).keys()].map((id) => `('${id}', '', '', '', '')`).concat("('lock', 'token', '', '', '')", "('position', '', 'entity', '1', '1')");
+    await database.transaction((tx) => database.execute(tx, "delete from sekali_positions", []));
+    await database.transaction((tx) => database.execute(tx, `insert into sekali_positions values ${rows.join(", ")}`, []));
+    await webhooks.prune();
+    const left = await database.transaction((tx) => database.query(tx, "select id from sekali_positions order by id", []));
+    expect(left.map(({ id }) => id)).toEqual(["lock", "position"]);
+  });
+
+  test("with strict: true, handlers are unavailable if the hook is gone", async () => {
+    const { webhooks, client, count } = await setUp({ pay: ({ add }) => add("one") }, { strict: true });
+    unhook(client);
     expect(await ask(webhooks, {})).toMatchObject({ result: "unavailable", error: { message: expect.stringContaining("got past the hook") } });
     expect(await count()).toBe(0);
   });

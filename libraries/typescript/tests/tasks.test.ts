@@ -137,7 +137,7 @@ test("a rollback leaves nothing, and an unknown action is refused", async () => 
   webhooks.each("shop", ["pay", "tip"], { name: "credit" }, (event) => event.after(mail));
   webhooks.after("shop", "*", fail);
   const handlers = [{ name: "credit", kind: "each", source: "shop", types: ["pay", "tip"] }, { name: "fail", kind: "after" }];
-  expect(await ask(webhooks, { action: "rollback", wants_handlers: true })).toMatchObject({ result: "done", ran: ["credit"], handlers, strict: false });
+  expect(await ask(webhooks, { action: "rollback", wants_handlers: true })).toMatchObject({ result: "done", ran: ["credit"], handlers, strict: true });
   expect(await receipts()).toBe("[]");
   for (const head of [{ action: "erase" }, { sekali: 2 }]) expect(await ask(webhooks, head)).toMatchObject({ result: "refused" });
 });
