@@ -6,10 +6,9 @@ return [
     // The secret of Sekali's destination, or a list while it is being rotated.
     'secret' => env('SEKALI_APP_SECRET'),
     'path' => 'sekali',
-    // Only writes to this connection are in the event's transaction. Null is the default one.
+    // The connection of the event's transaction. Null is the default one. A handler's write to any
+    // other is refused, because a retry would repeat it.
     'connection' => null,
-    // Whether a handler's write to any other connection is refused. A retry would repeat it.
-    'strict' => false,
     // If set, requests for any other destination are refused.
     'destination' => null,
     // A table in whose column `idempotency_key` an earlier handler stored the keys of a forward.

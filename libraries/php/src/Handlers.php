@@ -15,6 +15,7 @@ use Sekali\App\Internal\Handler;
 use Sekali\App\Internal\Head;
 use Sekali\App\Internal\Leftovers;
 use Sekali\App\Internal\PartlyCommitted;
+use Sekali\App\Internal\Positions;
 use Sekali\App\Internal\Protocol;
 use Sekali\App\Internal\Receipts;
 use Sekali\App\Internal\Refused;
@@ -49,15 +50,15 @@ final class Handlers
      * @param string|list<string>|false|null $secret that of Sekali's destination, or several while it is being rotated
      * @param ?string $destination if set, requests for any other destination are refused
      * @param ?string $onceTable a table in whose column `idempotency_key` an earlier handler stored a forward's keys
-     * @param bool $strict whether a handler's write to another of Laravel's connections is refused
-     * @SuppressWarnings(PHPMD.BooleanArgumentFlag) Callers name it.
+     * @param ?bool $strict by default, a handler's write to another of Laravel's connections is refused. False
+     *     allows it. With true, handlers also refuse to run while the hooks that see such writes do not work
      */
     public function __construct(
         string|array|false|null $secret,
         PDO|Database $database,
         ?string $destination = null,
         ?string $onceTable = null,
-        bool $strict = false,
+        ?bool $strict = null,
     ) {
         $secrets = is_array($secret) ? array_map(strval(...), $secret) : [(string) $secret];
         if ($secrets === [] || in_array('', array_map(trim(...), $secrets), true)) {
@@ -74,7 +75,8 @@ final class Handlers
     /**
      * Runs the handler once for every event, late ones too. It gets the event, the connection, and
      * the result of `prepare`, which runs before the transaction. If an event with the same `lock`
-     * commits meanwhile, `prepare` runs again.
+     * commits meanwhile, `prepare` runs again. Without `lock`, the events of one customer, or else
+     * of one entity, run one after another, and `prepare` runs once.
      *
      * @param string|list<string> $types
      * @param Target $handler
@@ -211,7 +213,7 @@ final class Handlers
         }
         if ($head->fields['wants_handlers'] ?? false) {
             $answer['handlers'] = array_map(static fn (Handler $one): array => $one->describe(), $this->handlers);
-            $answer['strict'] = $this->settings->isStrict;
+            $answer['strict'] = $run->report->isStrict;
         }
         return [200, $write(['key' => $run->event->key] + $answer + $run->report->lists)];
     }
@@ -232,6 +234,7 @@ final class Handlers
             throw new InvalidArgumentException('receipts must be kept for at least one day');
         }
         [$store, $before, $total] = [new Store($this->database, false), time() - $days * 86400, 0];
+        (new Positions($store))->pruneLocks();
         do {
             $deleted = $store->transaction(static fn (): int => (new Receipts($store))->pruneSome($before));
             $total += $deleted;

@@ -28,7 +28,7 @@ file_put_contents('shop/routes/sekali.php', <<<'PHP'
 $app = new Application('shop');
 $app->instance('config', new Repository([
     'database' => ['default' => 'main', 'connections' => ['main' => ['url' => strtok(getenv('DATABASE_URL'), '?')]]],
-    'sekali' => ['secret' => 'fake-app-secret-for-tests', 'strict' => true],
+    'sekali' => ['secret' => 'fake-app-secret-for-tests'],
 ]));
 $app->register(DatabaseServiceProvider::class);
 $app->register(ServiceProvider::class);
@@ -39,6 +39,7 @@ $app->instance(ArrayObject::class, $log = new ArrayObject());
 $webhooks = $app->make(Handlers::class);
 $send($webhooks, 'class 0', ['type' => 'sent']);
 $same([], $log->getArrayCopy());
+$same(true, $send($webhooks, 'class 0', ['type' => 'sent', 'wants_handlers' => true])['strict']);
 foreach (['class 1', 'class 1', 'class 2'] as $id) {
     $same(['done', ['AddCredits'], 1], [...$pick($send($webhooks, $id), 'result', 'ran'), $rows($id)]);
 }

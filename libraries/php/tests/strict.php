@@ -18,12 +18,12 @@ $fresh = function (string $name) use ($capsule, $settings): Connection {
     $capsule->addConnection($settings, $name);
     return $capsule->getConnection($name);
 };
-$make = fn (bool $strict, ?Connection $own = null) => new Handlers(
+$make = fn (?bool $strict, ?Connection $own = null) => new Handlers(
     'fake-app-secret-for-tests',
     new LaravelDatabase($own ?? $main, $callbacks, $manager),
     strict: $strict,
 );
-$ask = function (bool $strict, string $id, callable $handler, array $fields = []) use ($make, $send): array {
+$ask = function (?bool $strict, string $id, callable $handler, array $fields = []) use ($make, $send): array {
     $webhooks = $make($strict);
     $webhooks->each('shop', '*', $handler, name: 'pay');
     return $send($webhooks, $id, $fields);
@@ -43,7 +43,7 @@ $connections = [
     'made' => fn () => $capsule->getContainer()->make('db.factory')->make($settings),
 ];
 foreach ($connections as $id => $connect) {
-    $answer = $ask(true, $id, function (Event $event) use ($connect, $insert, $write): void {
+    $answer = $ask(null, $id, function (Event $event) use ($connect, $insert, $write): void {
         $write($event);
         try {
             $insert($connect(), "beside $event->id");
@@ -76,7 +76,7 @@ $webhooks->each('shop', '*', function (Event $event, Connection $database) use (
 $same('done', $send($webhooks, 'free')['result']);
 $same([1, 1, 1, 1, 0], array_map($rows, ['prepare', 'job', 'task of free', 'after', 'undone of free']));
 
-// Without `strict` the write is reported, also if the event fails.
+// With `strict: false` the write is reported, also if the event fails.
 // So is `outside`, which needs another connection.
 $answer = $ask(false, 'lax', fn () => $insert($other, 'lax') && $insert($other, 'lax too') && throw new Exception());
 $same(['failed', ['pay'], 1], [$answer['result'], $answer['beside'], $rows('lax')]);
@@ -99,7 +99,7 @@ foreach (['next' => ['action' => 'only', 'handler' => 'bonus'], 'meant' => ['key
     $same(['pay', 'bonus'], $send($webhooks, $id, ['action' => 'inspect'])['ran']);
 }
 
-// Pruning keeps a pending call.
+// Pruning keeps a pending call, and the one lock that has a token.
 $webhooks = $make(true);
 $webhooks->task('note', fn () => throw new Exception('not yet'));
 $webhooks->each('shop', '*', fn (Event $event) => $event->after('note'));
@@ -107,6 +107,7 @@ $send($webhooks, 'stuck');
 $other->update('update sekali_receipts set created_at = 0');
 $webhooks->prune();
 $same(['pending'], $other->table('sekali_receipts')->pluck('token')->all());
+$same([hash('sha256', "lock\n7")], $other->table('sekali_positions')->pluck('id')->all());
 
 // After all those requests, there is still one hook.
 $extensions = fn () => (new ReflectionProperty($manager, 'extensions'))->getValue($manager);
@@ -116,7 +117,7 @@ $same($before, $extensions());
 $same(1, count((new ReflectionProperty($other, 'beforeExecutingCallbacks'))->getValue($other)));
 $same(1, count($capsule->getEventDispatcher()->getListeners(QueryExecuted::class)));
 
-// If the hook does not work, only strict handlers are unavailable.
+// If the hook does not work, handlers are unavailable only with `strict: true`.
 $deaf = new class ($fresh('deaf')->getPdo()) extends Connection {
     public function beforeExecuting(Closure $callback): self
     {
@@ -127,3 +128,4 @@ $answer = $send($make(true, $deaf), 'deaf');
 $same(['unavailable', true], [$answer['result'], str_contains($answer['error']['message'], 'beforeExecuting')]);
 $deaf->setTransactionManager($callbacks);
 $same('done', $send($make(false, $deaf), 'deaf')['result']);
+$same(['done', false], $pick($send($make(null, $deaf), 'deaf', ['wants_handlers' => true]), 'result', 'strict'));

@@ -18,7 +18,7 @@ final class Handler
     public readonly ?Closure $prepare;
     public readonly ?Closure $by;
     public readonly ?Closure $when;
-    private readonly ?Closure $lock;
+    public readonly ?Closure $lock;
 
     /**
      * @param 'each'|'latest'|'after' $kind

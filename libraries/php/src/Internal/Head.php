@@ -13,7 +13,7 @@ namespace Sekali\App\Internal;
  *     latest_only: bool, wants_response: bool,
  *     source: string, tenant: string, id: string, type: string, entity_type: ?string, entity: ?string, version: ?int,
  *     time: ?string, received_at: string, attempt: int, headers: array<string, string>, order: Order, document?: mixed,
- *     action?: string, handler?: string, wants_handlers?: bool, waited_ms?: int
+ *     action?: string, handler?: string, wants_handlers?: bool, waited_ms?: int, customer?: string
  * }
  */
 final class Head

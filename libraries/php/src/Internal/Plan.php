@@ -28,6 +28,11 @@ final class Plan
     public array $locks = [];
     /** @var array<string, string> The locks of handlers that have a `prepare`, each with the first such handler. */
     public array $watchedLocks = [];
+    /**
+     * The lock of the event's customer or entity, if a handler has no `lock` and no other takes
+     * that one.
+     */
+    public ?string $defaultLock = null;
     /** @var array<Throwable> By name, what a handler's `when`, `by` or `lock` threw. */
     public array $errors = [];
 
@@ -41,6 +46,7 @@ final class Plan
                 $this->consider($handler);
             }
         }
+        $this->addDefaultLock();
     }
 
     /**
@@ -72,6 +78,17 @@ final class Plan
             return;
         }
         $this->inside[] = $handler;
+    }
+
+    private function addDefaultLock(): void
+    {
+        $key = $this->head->fields['customer'] ?? $this->event->entity ?? '';
+        $id = hash('sha256', "lock\n$key");
+        $isNeeded = array_filter($this->inside, static fn (Handler $one): bool => $one->lock === null) !== [];
+        if ($key !== '' && $isNeeded && !in_array($id, $this->locks, true)) {
+            $this->defaultLock = $id;
+            $this->locks[] = $id;
+        }
     }
 
     private function addKeys(Handler $handler): void

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Sekali\App\Internal;
 
 use PDO;
+use PDOException;
 
 /**
  * The positions and locks in `sekali_positions`.
@@ -13,8 +14,8 @@ use PDO;
  */
 final class Positions
 {
-    private const INTO = 'into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)';
-    private const INSERT = 'insert ' . self::INTO;
+    private const INSERT = 'insert into sekali_positions (id, token, entity, entity_order, time_order)'
+        . ' values (?, ?, ?, ?, ?)';
 
     public function __construct(private readonly Store $store)
     {
@@ -26,13 +27,20 @@ final class Positions
      */
     public function lock(string $id, string $token): void
     {
-        $update = $this->store->driver() === 'mysql' ? 'on duplicate key update' : 'on conflict (id) do update set';
-        $this->store->run(self::INSERT . " $update token = ?", [$id, $token, '', '', '', $token]);
+        $this->store->run($this->insertOrUpdate() . ' token = ?', [$id, $token, '', '', '', $token]);
+    }
+
+    /** Takes the lock of the handlers without `lock`, which makes no `prepare` run again. */
+    public function lockByDefault(string $id): void
+    {
+        // SQLite has one writer, and the receipt is written before any handler reads.
+        if ($this->store->driver() !== 'sqlite') {
+            $this->lockKeepingToken($id);
+        }
     }
 
     /**
-     * Returns the token that each lock's last holder has committed.
-     * A lock that has had no holder is left out.
+     * Returns each lock's last committed token. A lock without a row is left out.
      *
      * @param list<string> $ids
      * @return array<string, string>
@@ -52,21 +60,46 @@ final class Positions
     }
 
     /**
-     * Takes a lock, and returns true, unless another event has committed under it since its token
-     * was `$seen`.
+     * Takes a lock, and returns true, unless another event has changed its token since that was
+     * `$seen`. A missing row counts as an empty token.
      */
-    public function lockIfUnchanged(string $id, string $token, ?string $seen): bool
+    public function lockIfUnchanged(string $id, string $token, string $seen): bool
     {
-        if ($seen !== null) {
-            $sql = 'update sekali_positions set token = ? where id = ? and token = ?';
-            return $this->store->run($sql, [$token, $id, $seen])->rowCount() === 1;
+        if ($seen === '') {
+            $this->lockKeepingToken($id);
+        }
+        $sql = 'update sekali_positions set token = ? where id = ? and token = ?';
+        return $this->store->run($sql, [$token, $id, $seen])->rowCount() === 1;
+    }
+
+    /**
+     * Deletes the locks whose token is empty, in short transactions. Such a row means the same as
+     * none.
+     *
+     * It reads the ids first, because on MySQL a `delete` locks every row that it scans.
+     */
+    public function pruneLocks(string $afterId = ''): void
+    {
+        $empty = "from sekali_positions where token = '' and entity = ''";
+        $next = "select id $empty and id > ? order by id limit 500";
+        /** @var list<string> $ids */
+        $ids = $this->store->transaction(
+            fn (): array => $this->store->run($next, [$afterId])->fetchAll(PDO::FETCH_COLUMN),
+        );
+        if ($ids === []) {
+            return;
         }
 
-        // With `on duplicate key update` and MYSQL_ATTR_FOUND_ROWS, an existing row would count
-        // too.
-        $isMysql = $this->store->driver() === 'mysql';
-        $sql = $isMysql ? 'insert ignore ' . self::INTO : self::INSERT . ' on conflict do nothing';
-        return $this->store->run($sql, [$id, $token, '', '', ''])->rowCount() === 1;
+        $marks = implode(', ', array_fill(0, count($ids), '?'));
+        try {
+            $this->store->transaction(fn (): object => $this->store->run("delete $empty and id in ($marks)", $ids));
+        } catch (PDOException $error) {
+            // Locks that are in use are left to the next run.
+            if (!Store::isContention($error)) {
+                throw $error;
+            }
+        }
+        $this->pruneLocks(array_pop($ids));
     }
 
     /**
@@ -86,6 +119,18 @@ final class Positions
             . " where case when sekali_positions.entity = ? then sekali_positions.entity_order $asBytes <= ?"
             . " else sekali_positions.time_order $asBytes < ? end";
         return $this->store->run($sql, [$id, $token, ...$place, $token, ...$place, ...$place])->rowCount() === 1;
+    }
+
+    /** Takes a lock without changing its token. A new row gets an empty one. */
+    private function lockKeepingToken(string $id): void
+    {
+        $this->store->run($this->insertOrUpdate() . ' token = sekali_positions.token', [$id, '', '', '', '']);
+    }
+
+    private function insertOrUpdate(): string
+    {
+        $update = $this->store->driver() === 'mysql' ? 'on duplicate key update' : 'on conflict (id) do update set';
+        return self::INSERT . " $update";
     }
 
     /**

@@ -10,6 +10,8 @@ final class Report
     /** The handler or task that is to blame for an error. */
     public ?string $running = null;
     public bool $hasReachedTables = false;
+    /** Whether a write to another connection fails the event. */
+    public bool $isStrict = true;
     /**
      * False if the handlers have just run and called no task, and no earlier request can have left
      * a call.

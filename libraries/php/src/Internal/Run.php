@@ -52,9 +52,7 @@ final class Run
 
     public function finish(): Outcome
     {
-        if ($this->settings->isStrict && $this->store->database instanceof Watched) {
-            $this->store->database->checkHooks();
-        }
+        $this->report->isStrict = $this->settings->isStrictOn($this->store->database);
         $plan = new Plan($this->matching, $this->head, $this->event);
         $this->outcome->skipped = $plan->skipped;
         $this->outcome = $this->settle($plan);

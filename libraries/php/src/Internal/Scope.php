@@ -28,7 +28,6 @@ final class Scope
         private readonly Closure $addCall,
         private readonly Report $report,
         private readonly ?Watched $database,
-        private readonly bool $isStrict,
     ) {
     }
 
@@ -103,7 +102,7 @@ final class Scope
                 . 'Use a second connection within Handlers::outside()'
             );
         }
-        if ($this->isStrict) {
+        if ($this->report->isStrict) {
             throw $this->refusal ??= new LogicException(
                 "a write to the connection \"$name\" is not in the event's transaction, so a retry would repeat "
                 . 'it. Move it to a task, or wrap it in Handlers::outside() if it may be repeated'

@@ -138,7 +138,7 @@ final class Store
     {
         /** @var array{string, int} $info */
         $info = ($error->errorInfo ?? []) + ['', 0];
-        return $info[0] === '55P03' || $info[1] === 1205 || self::isConflict($error);
+        return in_array($info[0], ['55P03', '57014'], true) || $info[1] === 1205 || self::isConflict($error);
     }
 
     /**

@@ -72,9 +72,11 @@ final class Transaction
         try {
             foreach (self::sorted($this->plan->locks) as $id) {
                 $watcher = $this->plan->watchedLocks[$id] ?? null;
-                if ($watcher === null) {
+                if ($id === $this->plan->defaultLock) {
+                    $this->positions->lockByDefault($id);
+                } elseif ($watcher === null) {
                     $this->positions->lock($id, $this->token);
-                } elseif (!$this->positions->lockIfUnchanged($id, $this->token, $seenTokens[$id] ?? null)) {
+                } elseif (!$this->positions->lockIfUnchanged($id, $this->token, $seenTokens[$id] ?? '')) {
                     throw new Overtaken($watcher);
                 }
             }
@@ -190,7 +192,6 @@ final class Transaction
             fn (string $task, array $arguments) => $this->addCall($handler->name, $task, $arguments),
             $this->report,
             $database instanceof Watched ? $database : null,
-            $this->settings->isStrict,
         );
         $arguments = [$this->event, $database->forHandlers(), ...$prepared];
         /** @var mixed $value */

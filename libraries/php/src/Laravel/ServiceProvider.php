@@ -38,8 +38,9 @@ final class ServiceProvider extends BaseProvider
                 $database,
                 $settings['destination'],
                 $settings['once_table'],
-                // A configuration that was cached before an upgrade lacks the key.
-                filter_var($config->get('sekali.strict'), FILTER_VALIDATE_BOOL),
+                $config->get('sekali.strict') === null
+                    ? null
+                    : filter_var($config->get('sekali.strict'), FILTER_VALIDATE_BOOL),
             );
             // Under Octane, this is the container of the request, and `$this->app` is not.
             $webhooks->buildClassesWith(static fn (string $class): mixed => $container->make($class));
