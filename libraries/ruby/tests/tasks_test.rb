@@ -59,6 +59,14 @@ class TasksTest < TestCase
     assert_match "only while its handler runs", assert_raises(RuntimeError) { kept.after(:mail) }.message
   end
 
+  test "prune deletes only the locks without a token" do
+    rows = Array.new(600) { |id| "('#{id}', '', '', '', '')" }
+    rows.push("('lock', 'token', '', '', '')", "('position', '', 'entity', '1', '1')")
+    connection.execute("insert into sekali_positions values #{rows.join(', ')}")
+    rake("sekali:prune")
+    assert_equal %w[lock position], connection.select_values("select id from sekali_positions order by id")
+  end
+
   test "pending calls are listed, survive a prune, and can be dropped" do
     webhooks = handlers do
       each(:add, source: "shop", types: "*") { |event| event.after(:mail, "private") }

@@ -23,6 +23,13 @@ module Sekali
   FAILURES = [StandardError, ScriptError, SystemStackError].freeze
 
   autoload :TestHelper, "sekali/test_helper"
+
+  # Lets the block write beside the event's transaction, and returns its result. Such a write needs
+  # a connection of its own. It stays if the event fails, and each retry repeats it.
+  def self.outside(&block)
+    scope = Scope.current
+    scope ? scope.outside(&block) : yield
+  end
 end
 
 require_relative "attempt"
@@ -40,7 +47,9 @@ require_relative "protocol"
 require_relative "railtie"
 require_relative "request"
 require_relative "run"
+require_relative "scope"
 require_relative "server_tables"
+require_relative "statement"
 require_relative "store"
 require_relative "transaction"
 require_relative "tries"

@@ -101,7 +101,8 @@ module Sekali
     def run_handler(handler)
       @calls.collect(handler.name) do |event|
         prepared = handler.prepare ? [@prepared[handler.name]] : []
-        @request.call(handler.name, handler.function, event, *prepared)
+        scope = Scope.new(@request, handler.name, @store.connection)
+        scope.run { @request.call(handler.name, handler.function, event, *prepared) }
       end
     end
 

@@ -21,6 +21,8 @@ module Sekali
       days = Integer(text_of_days || KEEP_DAYS.to_s, 10, exception: false)
       raise ArgumentError, "DAYS must be a whole number, and at least 1" unless days&.positive?
 
+      @record_classes.each { |record_class| prune_locks(record_class) }
+
       before = Time.now - (days * 86_400)
       total = 0
       while (deleted = in_each_database { |store| store.prune_some(before) }.sum).positive?
@@ -51,6 +53,18 @@ module Sekali
     end
 
     private
+
+    def prune_locks(record_class)
+      ids = [""]
+      while (ids = Transaction.open(record_class) { |store| store.read_empty_locks(ids.last) }).any?
+        begin
+          Transaction.open(record_class) { |store| store.delete_empty_locks(ids) }
+        rescue ActiveRecord::ActiveRecordError => e
+          # Locks that are in use are left to the next run.
+          raise unless Transaction.contention?(e)
+        end
+      end
+    end
 
     def in_each_database(&block) = @record_classes.map { |record_class| Transaction.open(record_class, &block) }
 

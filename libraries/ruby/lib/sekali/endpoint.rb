@@ -14,9 +14,9 @@ module Sekali
     def call(env)
       head, body = verify(env)
       request = Request.new(@handlers, head, body)
-      answer = { key: head["key"], **handle(request) }
+      answer = { key: head["key"], **handle(request), outside: request.outside }
       log(request.event, answer)
-      answer[:handlers] = @handlers.handlers.map(&:to_h) if head["wants_handlers"]
+      answer.update(handlers: @handlers.handlers.map(&:to_h), strict: true) if head["wants_handlers"]
       respond(200, answer)
     rescue Protocol::Refused => e
       respond(401, { result: "refused", error: { message: e.message } })

@@ -41,6 +41,8 @@ module Sekali
       # It skips an event for which `when:` is false. Events with one key from `lock:` run one
       # after another. `prepare:` runs before the transaction, and its result is the block's second
       # argument. If another event with the same lock commits meanwhile, `prepare:` runs again.
+      # Without `lock:`, the key is the event's customer, or else its entity, and `prepare:` runs
+      # once.
       def each(name, source:, types:, **options, &block)
         register(Handler.new(:each, name, block, source:, types:, **options))
       end

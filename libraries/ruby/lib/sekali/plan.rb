@@ -15,6 +15,10 @@ module Sekali
     # the name of the first such handler.
     attr_reader :locks, :watched_locks
 
+    # The id of the lock of the event's customer or entity, if a handler has no `lock:` and no other
+    # takes that one.
+    attr_reader :default_lock
+
     # The errors of `when:`, `by:` and `lock:`, by handler. They count only if that handler still
     # has to run.
     attr_reader :errors
@@ -36,6 +40,7 @@ module Sekali
       request.running = nil
       @after, @inside = chosen.partition(&:after?)
       @skipped = skipped.map(&:name)
+      add_default_lock
     end
 
     # Returns the outcome for an event that has a receipt.
@@ -82,6 +87,15 @@ module Sekali
       id = Protocol.digest("lock", key_from(:lock, key))
       @locks |= [id]
       watched_locks[id] ||= handler.name if handler.prepare
+    end
+
+    def add_default_lock
+      key = @request.head["customer"].presence || @request.event.entity.presence
+      return if key.nil? || inside.all?(&:lock)
+
+      id = Protocol.digest("lock", key)
+      @default_lock = id unless locks.include?(id)
+      @locks |= [id]
     end
 
     # The text of a record or a hash would differ from one request to the next.

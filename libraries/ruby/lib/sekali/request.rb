@@ -14,12 +14,16 @@ module Sekali
     # The event's calls of tasks that have not run yet.
     attr_accessor :pending_calls
 
+    # The names of the handlers that have called Sekali.outside.
+    attr_accessor :outside
+
     def initialize(handlers, head, body, is_test: false)
       @handlers = handlers
       @head = head
       @event = Event.new(head, body)
       @is_test = is_test
       @pending_calls = []
+      @outside = []
     end
 
     def action = head["action"]

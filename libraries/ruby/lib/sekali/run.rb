@@ -118,9 +118,14 @@ module Sekali
     def take_locks(store)
       @plan.locks.sort.each do |id|
         watcher = @plan.watched_locks[id]
-        next store.take_lock(id) unless watcher
-
-        raise Overtaken, watcher unless store.take_unchanged_lock(id, @seen_tokens[id])
+        if id == @plan.default_lock
+          # SQLite has one writer, and the receipt is written before any handler reads.
+          store.take_lock_keeping_token(id) unless store.sqlite?
+        elsif watcher
+          raise Overtaken, watcher unless store.take_unchanged_lock(id, @seen_tokens[id])
+        else
+          store.take_lock(id)
+        end
       end
     end
 

@@ -13,6 +13,9 @@ module Sekali
     }.freeze
     RECEIPT = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)"
     POSITION = "into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, '', '', '')"
+    EMPTY_LOCKS = "from sekali_positions where token = '' and entity = ''"
+
+    attr_reader :connection
 
     def initialize(connection)
       @connection = connection
@@ -65,17 +68,19 @@ module Sekali
     # that commit.
     def take_lock(id)
       token = new_token
-      conflict = mysql? ? "on duplicate key update" : "on conflict (id) do update set"
-      write("insert #{POSITION} #{conflict} token = ?", id, token, token)
+      write("insert #{POSITION} #{or_update} token = ?", id, token, token)
     end
 
-    # Returns the token of the lock's last holder that has committed, if there was one.
-    def read_lock(id) = read("select token from sekali_positions where id = ?", id).dig(0, 0)
+    # Takes a lock as #take_lock does, but makes no `prepare:` run again. A new row gets an empty
+    # token.
+    def take_lock_keeping_token(id) = write("insert #{POSITION} #{or_update} token = sekali_positions.token", id, "")
 
-    # Takes the lock, unless another event has committed under it since #read_lock returned `seen`.
+    # Returns the lock's last committed token. A missing row counts as an empty token.
+    def read_lock(id) = read("select token from sekali_positions where id = ?", id).dig(0, 0) || ""
+
+    # Takes the lock, unless another event has changed its token since #read_lock returned `seen`.
     def take_unchanged_lock(id, seen)
-      return insert_if_new(POSITION, id, new_token) if seen.nil?
-
+      take_lock_keeping_token(id) if seen.empty?
       write("update sekali_positions set token = ? where id = ? and token = ?", new_token, id, seen) == 1
     end
 
@@ -100,7 +105,15 @@ module Sekali
       write("delete from sekali_receipts where id in (select id from (#{old}) as old_ones)", before.to_i)
     end
 
+    # Returns the ids of the next locks whose token is empty. Such a row means the same as none.
+    def read_empty_locks(after_id) = read("select id #{EMPTY_LOCKS} and id > ? order by id limit 500", after_id).flatten
+
+    # Takes ids, because on MySQL a `delete` locks every row that it scans.
+    def delete_empty_locks(ids) = write("delete #{EMPTY_LOCKS} and id in (#{ids.map { '?' }.join(', ')})", *ids)
+
     private
+
+    def or_update = mysql? ? "on duplicate key update" : "on conflict (id) do update set"
 
     def new_token = SecureRandom.hex(16)
 
