@@ -42,6 +42,7 @@ type Each struct {
 	When func(ctx context.Context, event Event) (bool, error)
 
 	// Lock is optional. Events with the same key run one after another. An empty key takes no lock.
+	// Without Lock, the key is the event's customer, or else its entity, and Prepare runs once.
 	Lock func(ctx context.Context, event Event) (key string, err error)
 }
 

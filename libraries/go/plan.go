@@ -20,6 +20,10 @@ type plan struct {
 	// handler's name.
 	locks map[string]string
 
+	// defaultLock is the id of the lock of the event's customer or entity, if a handler has no Lock
+	// and no other takes that one.
+	defaultLock string
+
 	// errors has those of When, By and Lock, by the handler's name. They count only if that handler
 	// still has to run.
 	errors map[string]error
@@ -57,6 +61,24 @@ func (r *run) makePlan(ctx context.Context) {
 		}
 	}
 	r.running = ""
+	p.addDefaultLock(r.head)
+}
+
+func (p *plan) addDefaultLock(h *head) {
+	key := h.Customer
+	if key == "" {
+		key = h.Entity
+	}
+	id := digest("lock", key)
+	if _, isTaken := p.locks[id]; isTaken || key == "" {
+		return
+	}
+
+	for _, handler := range p.inside {
+		if handler.Lock == nil {
+			p.defaultLock, p.locks[id] = id, ""
+		}
+	}
 }
 
 // allows returns whether the request may run a handler that matches its event.

@@ -54,6 +54,7 @@ type head struct {
 	Type       string            `json:"type"`
 	EntityType string            `json:"entity_type"`
 	Entity     string            `json:"entity"`
+	Customer   string            `json:"customer"`
 	Version    *int64            `json:"version"`
 	Time       time.Time         `json:"time"`
 	ReceivedAt time.Time         `json:"received_at"`

@@ -37,7 +37,7 @@ type run struct {
 	outcome Outcome
 	pending []Call
 
-	// seenTokens has the token that each watched lock had before Prepare, if the lock existed.
+	// seenTokens has the token that each watched lock had before Prepare.
 	seenTokens map[string]string
 
 	// running is the handler or task that is to blame for an error. Without one, and until the
@@ -217,9 +217,14 @@ func (r *run) takeLocks(ctx context.Context, s *store) error {
 	for _, id := range sortedKeys(r.plan.locks) {
 		var err error
 		isTaken := true
-		if r.plan.locks[id] == "" {
+		switch {
+		case id == r.plan.defaultLock && s.dialect == sqlite:
+			// SQLite has one writer, and the receipt is written before any handler reads.
+		case id == r.plan.defaultLock:
+			err = s.takeLockKeepingToken(ctx, id)
+		case r.plan.locks[id] == "":
 			err = s.takeLock(ctx, id)
-		} else {
+		default:
 			isTaken, err = s.takeUnchangedLock(ctx, id, r.seenTokens[id])
 		}
 		if err != nil {

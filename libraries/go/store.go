@@ -131,26 +131,38 @@ func (s *store) finishCall(ctx context.Context, id string) (bool, error) {
 // takeLock waits for the lock's holder. The write also fails a transaction whose snapshot is older
 // than that commit.
 func (s *store) takeLock(ctx context.Context, id string) error {
-	onConflict := " on conflict (id) do update set token = ?"
-	if s.dialect == mysql {
-		onConflict = " on duplicate key update token = ?"
-	}
 	token := newToken()
-	_, err := s.write(ctx, "insert "+intoPositions+onConflict, id, token, token)
+	_, err := s.write(ctx, s.insertOrUpdateLock()+" token = ?", id, token, token)
 	return err
 }
 
-// readLock returns the token of the lock's last holder that has committed, or an empty one.
+// takeLockKeepingToken takes a lock as takeLock does, but makes no Prepare run again. A new row
+// gets an empty token.
+func (s *store) takeLockKeepingToken(ctx context.Context, id string) error {
+	_, err := s.write(ctx, s.insertOrUpdateLock()+" token = sekali_positions.token", id, "")
+	return err
+}
+
+func (s *store) insertOrUpdateLock() string {
+	if s.dialect == mysql {
+		return "insert " + intoPositions + " on duplicate key update"
+	}
+	return "insert " + intoPositions + " on conflict (id) do update set"
+}
+
+// readLock returns the lock's last committed token. A missing row counts as an empty token.
 func (s *store) readLock(ctx context.Context, id string) (string, error) {
 	token, _, err := s.read(ctx, "select token from sekali_positions where id = ?", id)
 	return token, err
 }
 
-// takeUnchangedLock takes the lock, unless another event has committed under it since readLock
+// takeUnchangedLock takes the lock, unless another event has changed its token since readLock
 // returned seen.
 func (s *store) takeUnchangedLock(ctx context.Context, id, seen string) (bool, error) {
 	if seen == "" {
-		return s.insertIfNew(ctx, intoPositions, id, newToken())
+		if err := s.takeLockKeepingToken(ctx, id); err != nil {
+			return false, err
+		}
 	}
 	rows, err := s.write(ctx, "update sekali_positions set token = ? where id = ? and token = ?", newToken(), id, seen)
 	return rows == 1, err
@@ -183,6 +195,33 @@ func (s *store) insertOnceKey(ctx context.Context, table, key string) error {
 func (s *store) pruneSome(ctx context.Context, before time.Time) (int64, error) {
 	const old = "select id from sekali_receipts where created_at < ? and token <> 'pending' limit 1000"
 	return s.write(ctx, "delete from sekali_receipts where id in (select id from ("+old+") as old_ones)", before.Unix())
+}
+
+// pruneSomeLocks deletes the next locks whose token is empty, and returns the last id, if there was
+// one. Such a row means the same as none.
+//
+// It reads the ids first, because on MySQL a delete locks every row that it scans.
+func (s *store) pruneSomeLocks(ctx context.Context, afterID string) (lastID string, err error) {
+	const empty = "from sekali_positions where token = '' and entity = ''"
+	rows, err := s.tx.QueryContext(ctx, s.spell("select id "+empty+" and id > ? order by id limit 500"), afterID)
+	if err != nil {
+		return "", err
+	}
+	defer rows.Close()
+
+	var ids []any
+	for rows.Next() {
+		if err := rows.Scan(&lastID); err != nil {
+			return "", err
+		}
+		ids = append(ids, lastID)
+	}
+	if err := rows.Err(); err != nil || len(ids) == 0 {
+		return "", err
+	}
+
+	_, err = s.write(ctx, "delete "+empty+" and id in (?"+strings.Repeat(", ?", len(ids)-1)+")", ids...)
+	return lastID, err
 }
 
 // asBytes keeps the database's collation from sorting "a" before "B".

@@ -69,6 +69,10 @@ func (r *Receiver) Prune(ctx context.Context, keep time.Duration) (total int, er
 		return 0, errors.New("sekali: receipts must be kept for at least one day")
 	}
 
+	if err := r.pruneLocks(ctx); err != nil {
+		return 0, err
+	}
+
 	before := time.Now().Add(-keep)
 	for {
 		var deleted int64
@@ -80,6 +84,21 @@ func (r *Receiver) Prune(ctx context.Context, keep time.Duration) (total int, er
 			return total, err
 		}
 		total += int(deleted)
+	}
+}
+
+func (r *Receiver) pruneLocks(ctx context.Context) error {
+	for afterID := ""; ; {
+		var lastID string
+		err := r.database.transact(ctx, nil, func(s *store) (err error) {
+			lastID, err = s.pruneSomeLocks(ctx, afterID)
+			return err
+		})
+		// Locks that are in use are left to the next run.
+		if lastID == "" || (err != nil && !isContention(err)) {
+			return err
+		}
+		afterID = lastID
 	}
 }
 

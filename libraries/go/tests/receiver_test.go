@@ -332,6 +332,18 @@ func TestPendingCallsAreListedSurviveAPruneAndCanBeDropped(t *testing.T) {
 	s.equal(s.deliver(event).Tasks, []string(nil))
 }
 
+func TestPruneDeletesOnlyTheLocksWithoutAToken(t *testing.T) {
+	s := open(t, sekali.Config{Handlers: adding(func(context.Context, *sql.Tx, sekali.Event) error { return nil })})
+	s.exec("with recursive n(i) as (select 1 union all select i + 1 from n where i < 600) " +
+		"insert into sekali_positions select i, '', '', '', '' from n")
+	s.exec("insert into sekali_positions values ('lock', 'token', '', '', ''), ('position', '', 'entity', '1', '1')")
+	_, err := s.Prune(ctx, sekali.Retention)
+	s.check(err)
+
+	s.exec("insert into entries select id from sekali_positions order by id")
+	s.equal(s.entries(), "lock position")
+}
+
 func TestUnclearRegistrationsAreRefused(t *testing.T) {
 	s := open(t, sekali.Config{})
 	latest := func(name, group string) sekali.Latest {
