@@ -80,6 +80,7 @@ func handlersOf(source string) []sekali.Handler {
 		sekali.Each{Name: "record", Source: source, Types: []string{"invoice"}, Func: funcOf(call.record)},
 		sekali.Each{Name: "attach", Source: source, Types: []string{"invoice"}, Func: funcOf(call.attach)},
 		sekali.Each{Name: "refresh", Source: source, Types: []string{"refresh"}, Lock: owner, Prepare: fetchRemote},
+		sekali.Each{Name: "add", Source: source, Types: []string{"add"}, Prepare: fetchAndAdd},
 	}
 	save := []string{"save"}
 	if !exists("without-save") {
@@ -257,6 +258,31 @@ func fetchRemote(_ context.Context, event sekali.Event) (sekali.Func, error) {
 		}
 		return c.record()
 	}), nil
+}
+
+func fetchAndAdd(ctx context.Context, event sekali.Event) (sekali.Func, error) {
+	_, err := fetchRemote(ctx, event)
+	return funcOf(call.add), err
+}
+
+func (c call) add() error {
+	owner := keyOf(c.Owner)
+	if c.Then == "open" {
+		if err := c.sql("insert into balances values ($1, 0)", owner); err != nil {
+			return err
+		}
+	}
+
+	var amount int
+	err := c.tx.QueryRowContext(c.ctx, spell("select amount from balances where id = $1"), owner).Scan(&amount)
+	if errors.Is(err, sql.ErrNoRows) {
+		return sekali.Wait("the balance is not there yet")
+	}
+	if err != nil {
+		return err
+	}
+	pause("inside", c.event)
+	return c.sql("update balances set amount = $1 where id = $2", amount+c.Amount, owner)
 }
 
 func notify(_ context.Context, event sekali.Event) error {

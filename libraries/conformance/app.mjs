@@ -45,8 +45,8 @@ const database = await {
   prisma: async () => (await import("sekali-app/prisma")).withPrisma(client),
   drizzle: async () => (await import("sekali-app/drizzle")).withDrizzle(client),
 }[STACK]();
-const strict = existsSync("strict");
-const webhooks = new Handlers({ secret: SEKALI_APP_SECRET, database, strict, onceTable: "webhook_once" });
+const strict = !existsSync("not-strict");
+const webhooks = new Handlers({ secret: SEKALI_APP_SECRET, database, onceTable: "webhook_once", ...(!strict && { strict }) });
 await webhooks.migrate();
 
 const sql = (tx, text) => database.execute(tx, text, []);
@@ -189,6 +189,15 @@ async function refresh(event, tx, text) {
   await sql(tx, `insert into ledger values ('${event.id}')`);
 }
 
+async function add(event, tx) {
+  const { amount, owner, then } = event.payload;
+  if (then === "open") await sql(tx, `insert into balances values ('${owner}', 0)`);
+  const [balance] = await database.query(tx, `select amount from balances where id = '${owner}'`, []);
+  if (!balance) throw new Wait("the balance is not there yet");
+  await pause("inside", event);
+  await sql(tx, `update balances set amount = ${Number(balance.amount) + amount} where id = '${owner}'`);
+}
+
 if (!existsSync("without-mail")) webhooks.task("mail", mail);
 for (const source of ["shop", "sync"]) {
   webhooks.each(source, "pay", { prepare }, credit);
@@ -200,6 +209,7 @@ for (const source of ["shop", "sync"]) {
   webhooks.each(source, "invoice", record);
   webhooks.each(source, "invoice", attach);
   webhooks.each(source, "refresh", { lock: (event) => event.payload.owner, prepare: fetchRemote }, refresh);
+  webhooks.each(source, "add", { prepare: fetchRemote }, add);
 }
 
 /** A page of the application's own. */

@@ -15,8 +15,7 @@ if (getenv('STACK') === 'laravel') {
 require __DIR__ . '/vendor/autoload.php';
 
 $database = new PDO((string) getenv('DATABASE_DSN'), options: [PDO::ATTR_ERRMODE => PDO::ERRMODE_SILENT]);
-$isStrict = file_exists('strict');
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), $database, onceTable: 'webhook_once', strict: $isStrict);
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), $database, onceTable: 'webhook_once');
 require __DIR__ . '/routes/sekali.php';
 
 match (PHP_SAPI === 'cli' ? 'migrate' : getenv('STACK')) {

@@ -12,7 +12,8 @@ from urllib.parse import urlsplit
 from sekali_app import Reject, Wait, outside
 
 STACK, PORT, URL = os.environ["STACK"], int(os.environ["PORT"]), urlsplit(os.environ["DATABASE_URL"])
-SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "once_table": "webhook_once", "strict": Path("strict").exists()}
+SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "once_table": "webhook_once"}
+SETTINGS |= {"strict": False} if Path("not-strict").exists() else {}
 LOGIN = {"host": URL.hostname, "port": URL.port, "user": URL.username, "password": URL.password or ""}
 IS_ASYNC = STACK == "sqlalchemy-async"
 
@@ -329,6 +330,18 @@ async def refresh(event, *rest):
     await sql(f"insert into ledger values ('{event.id}')", rest)
 
 
+@in_stack
+async def add(event, *rest):
+    owner = event.payload["owner"]
+    if event.payload["then"] == "open":
+        await sql(f"insert into balances values ('{owner}', 0)", rest)
+    amount = await sql(f"select max(amount) from balances where id = '{owner}'", rest)
+    if amount is None:
+        raise Wait("the balance is not there yet")
+    await pause("inside", event)
+    await sql(f"update balances set amount = {amount + event.payload['amount']} where id = '{owner}'", rest)
+
+
 def call_mail(event, field):
     for text in event.payload.get(field) or []:
         event.after(mail, text)
@@ -352,4 +365,5 @@ for source in ("shop", "sync"):
     webhooks.each(source, "invoice")(record)
     webhooks.each(source, "invoice")(attach)
     webhooks.each(source, "refresh", lock=lambda event: event.payload.get("owner"), prepare=fetch_remote)(refresh)
+    webhooks.each(source, "add", prepare=fetch_remote)(add)
 stack.serve()

@@ -69,6 +69,8 @@ class Webhooks < Sekali::Handlers
       write_state(owner(event), state)
       record(event)
     end
+
+    each :add, source:, types: "add", prepare: :fetch_remote
   end
 
   unless File.exist?("without-mail")
@@ -89,15 +91,27 @@ class Webhooks < Sekali::Handlers
   def record(event) = sql("insert into ledger values (?)", event.id)
 
   def save(event)
-    amount = connection.select_value("select amount from balances where id = #{connection.quote(event.entity)}")
+    amount = balance_of(event.entity)
     pause("inside", event)
     sql("update balances set amount = ? where id = ?", amount + event.payload[:amount], event.entity)
     record(event)
     call_mail(event, :mails)
-    undo { event.after(:mail, "undone") } if event.payload[:then] == "undo"
-    write_beside(event) if event.payload[:then] == "beside"
+    case event.payload[:then]
+    when "undo" then undo { event.after(:mail, "undone") }
+    when "beside" then suppress(StandardError) { write_beside(event) }
+    when "outside" then Sekali.outside { write_beside(event) }
+    end
     raise "it is broken" if File.exist?("broken")
   end
+
+  def add(event)
+    sql("insert into balances values (?, 0)", owner(event)) if event.payload[:then] == "open"
+    amount = balance_of(owner(event)) or raise Wait, "the balance is not there yet"
+    pause("inside", event)
+    sql("update balances set amount = ? where id = ?", amount + event.payload[:amount], owner(event))
+  end
+
+  def balance_of(id) = connection.select_value("select amount from balances where id = #{connection.quote(id)}")
 
   def undo
     ActiveRecord::Base.transaction(requires_new: true) do

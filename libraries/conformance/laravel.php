@@ -44,8 +44,8 @@ if (!is_dir(__DIR__ . '/config')) {
 $app = new Foundation\Application(__DIR__);
 $app->singleton(Contracts\Debug\ExceptionHandler::class, Foundation\Exceptions\Handler::class);
 $app->singleton(Contracts\Console\Kernel::class, Foundation\Console\Kernel::class);
-if (file_exists('strict')) {
-    $app->booting(fn () => config(['sekali.strict' => true]));
+if (file_exists('not-strict')) {
+    $app->booting(fn () => config(['sekali.strict' => false]));
 }
 if (PHP_SAPI === 'cli') {
     $input = new Console\Input\ArgvInput(count($argv) > 1 ? $argv : ['artisan', 'migrate']);

@@ -145,6 +145,18 @@ $refresh = function (Event $event, object $db, string $text) use ($sql, $pause):
     $sql($db, "insert into ledger values ('$event->id')");
 };
 
+$add = function (Event $event, object $db) use ($sql, $pause): void {
+    ['owner' => $owner, 'amount' => $amount, 'then' => $then] = $event->payload;
+    if ($then === 'open') {
+        $sql($db, "insert into balances values ('$owner', 0)");
+    }
+    $read = "select max(amount) as amount from balances where id = '$owner'";
+    $balance = $db instanceof PDO ? $db->query($read)->fetchColumn() : $db->selectOne($read)->amount;
+    $sum = ($balance ?? throw new Wait('the balance is not there yet')) + $amount;
+    $pause('inside', $event);
+    $sql($db, "update balances set amount = $sum where id = '$owner'");
+};
+
 if (!file_exists('without-mail')) {
     $webhooks->task('mail', function (Event $event, string $text) use ($pause): void {
         $pause('task', $event);
@@ -171,4 +183,5 @@ foreach (['shop', 'sync'] as $source) {
     $webhooks->each($source, 'invoice', $record, name: 'record');
     $webhooks->each($source, 'invoice', $attach, name: 'attach');
     $webhooks->each($source, 'refresh', $refresh, prepare: $fetchRemote, name: 'refresh', lock: $field('owner'));
+    $webhooks->each($source, 'add', $add, prepare: $fetchRemote, name: 'add');
 }

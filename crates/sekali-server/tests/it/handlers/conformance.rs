@@ -29,6 +29,7 @@ use crate::support::{
 
 mod commands;
 mod copied;
+mod customers;
 mod origins;
 mod tasks;
 mod waits;
@@ -123,7 +124,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_forced_replay_that_is_the_first_run();
     setup.a_revised_tie();
     setup.a_stall_past_the_successor(&["prepare", "inside"]);
-    if stack.has_all_features() {
+    if stack.has_forwards() {
         setup.a_lost_answer();
     } else {
         setup.a_lost_answer_to_a_message();
@@ -138,8 +139,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_skipped_event();
     setup.a_call_in_a_failed_savepoint();
     setup.a_failing_task();
-    setup.a_write_beside(false);
-    let _strict = setup.app.set("strict");
+    setup.handlers_without_a_lock();
     setup.a_kill("inside");
     setup.a_kill("after");
     // SQLite has one writer, and one node.
@@ -155,7 +155,6 @@ fn conforms(stack: Stack, database: &TestStore) {
     }
     setup.a_handler_that_stops_waiting();
     setup.an_overtaken_prepare();
-    setup.a_write_beside(true);
     setup.a_rollback_request();
     setup.a_commit_in_one_handler_alone();
     let bonus = setup.app.set("with-bonus");
@@ -164,6 +163,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_kill_in_one_handler_alone();
     drop(bonus);
     setup.a_kill_in_a_task_whose_handler_is_removed();
+    setup.writes_beside();
 }
 
 pub(super) fn receiver(config: &str) -> Start {
@@ -249,7 +249,7 @@ impl Setup<'_> {
         eventually(&format!("{id} is processed"), || {
             sekali.status(id) == "processed"
         });
-        if !self.stack.has_all_features() {
+        if !self.stack.has_forwards() {
             message(sekali, id, "processed");
         }
     }

@@ -109,30 +109,30 @@ fn takes(round_trips: usize, language: Language, kind: Kind) {
 
 #[test]
 #[ignore = "needs PHP and PostgreSQL"]
-fn php_takes_five_on_postgres() {
-    takes(5, Language::Php, Kind::Postgres);
+fn php_takes_six_on_postgres() {
+    takes(6, Language::Php, Kind::Postgres);
 }
 
 #[test]
 #[ignore = "needs Python and PostgreSQL"]
-fn python_takes_four_on_postgres() {
-    takes(4, Language::Python, Kind::Postgres);
+fn python_takes_five_on_postgres() {
+    takes(5, Language::Python, Kind::Postgres);
 }
 
 #[test]
 #[ignore = "needs PHP and MariaDB"]
-fn php_takes_six_on_mariadb() {
-    takes(6, Language::Php, Kind::MARIADB);
+fn php_takes_seven_on_mariadb() {
+    takes(7, Language::Php, Kind::MARIADB);
 }
 
 #[test]
 #[ignore = "needs Node and MariaDB"]
-fn typescript_takes_six_on_mariadb() {
-    takes(6, Language::Node, Kind::MARIADB);
+fn typescript_takes_seven_on_mariadb() {
+    takes(7, Language::Node, Kind::MARIADB);
 }
 
-/// The position shares its statement with the receipt.
-/// If it is locked, the tables are not out of reach.
+/// The entity's lock and its position are written before any handler runs.
+/// If they are busy, the tables are not out of reach.
 fn a_busy_entity_fails_only_its_event(language: Language) {
     let database = TestStore::on(Kind::Postgres);
     let name = database.query("select current_database()");
@@ -150,8 +150,8 @@ fn a_busy_entity_fails_only_its_event(language: Language) {
         "begin; update sekali_positions set token = 'held';"
     )
     .unwrap();
-    eventually("the position is locked", || {
-        database.query("select count(*) from sekali_positions where xmax::text <> '0'") == "1"
+    eventually("both rows are locked", || {
+        database.query("select count(*) from sekali_positions where xmax::text <> '0'") == "2"
     });
     post(sekali, "research", &state("busy", 2));
     let reasons = "select reason from webhook_outbox_attempts where status = 'failed'";

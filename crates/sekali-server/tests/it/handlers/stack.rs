@@ -55,15 +55,15 @@ pub(super) struct Stack(pub(super) Language, pub(super) &'static str);
 pub(super) const COPIED: &str = "copied";
 
 impl Stack {
-    /// Returns whether its library has forwards and `strict`.
-    pub(super) fn has_all_features(self) -> bool {
+    /// Returns whether its library has forwards.
+    pub(super) fn has_forwards(self) -> bool {
         !matches!(self.0, Language::Go | Language::Ruby)
     }
 
     /// Returns [`config`]. For a library without forwards, the source `sync` sends messages.
     pub(super) fn config(self, port: u16) -> String {
         let line = |line: &str| match line {
-            _ if self.has_all_features() => format!("{line}\n"),
+            _ if self.has_forwards() => format!("{line}\n"),
             "mode = \"sync\"" => String::new(),
             _ if line.starts_with("forward = ") => {
                 "effect = [{ kind = \"message\", to = \"app\" }]\n".to_owned()
@@ -84,16 +84,8 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn start(stack: Stack, database_url: &str) -> Self {
-        Self::start_with(stack, database_url, &[])
-    }
-
-    /// Starts it with some of the files that choose its handlers.
-    pub(super) fn start_with(stack: Stack, database_url: &str, files: &[&str]) -> Self {
         let folder = TempDir::new().unwrap();
         copy("libraries/conformance/.", folder.path());
-        for name in files {
-            File::create(folder.path().join(name)).unwrap();
-        }
 
         let mut app = Self {
             stack,

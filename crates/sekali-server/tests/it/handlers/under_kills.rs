@@ -130,7 +130,7 @@ fn stays_right(stack: Stack, kind: Kind) {
         .file("schema.sql", schema)
         .env("SEKALI_APP_SECRET", SECRET);
     let mut sekali = start.serve();
-    let mut app = App::start_with(stack, &url, &["strict"]);
+    let mut app = App::start(stack, &url);
     let text = sekali
         .start
         .read("sekali.toml")
@@ -217,7 +217,7 @@ fn a_backlog_leaves_the_application_its_pages_on_postgres() {
     let database = TestStore::on(Kind::Postgres);
     let users = Vec::from_iter((0..ENTITIES).map(|user| format!("('u{user}', 0)"))).join(", ");
     database.run(&format!("{SCHEMA} insert into balances values {users}"));
-    let mut app = App::start_with(Stack(Language::Node, "prisma"), &database.url, &["strict"]);
+    let mut app = App::start(Stack(Language::Node, "prisma"), &database.url);
     app.kill();
     let sekali = receiver(&(config(app.port) + "concurrency = 64")).serve();
     for number in 0..PURCHASES {

@@ -60,14 +60,25 @@ impl Setup<'_> {
         ))
     }
 
-    /// A handler writes without its transaction, and then fails.
-    pub(super) fn a_write_beside(&self, is_strict: bool) {
+    pub(super) fn writes_beside(&mut self) {
         // SQLite has one writer, and the other stacks have nothing that the library could watch.
-        let can_watch =
-            self.stack.has_all_features() && !matches!(self.stack.1, "dbapi" | "pdo" | "psr7");
+        let can_watch = !matches!(self.stack.1, "dbapi" | "pdo" | "psr7" | "database/sql");
         if self.database.kind.is_none() || !can_watch {
             return;
         }
+        self.app.restart();
+        self.a_write_beside(true);
+
+        // Rails has no option `strict`.
+        if self.stack.0 != Language::Ruby {
+            let _not_strict = self.app.set("not-strict");
+            self.app.restart();
+            self.a_write_beside(false);
+        }
+    }
+
+    /// A handler writes without its transaction, and then fails.
+    fn a_write_beside(&self, is_strict: bool) {
         let event = |then: &str| {
             let id = format!("{then}-{is_strict}");
             self.open_balance(&id);
@@ -108,7 +119,7 @@ impl Setup<'_> {
             &json!({ "action": "rollback", "wants_handlers": true }),
         );
         assert_eq!(answer["ran"], json!(["save"]), "{answer}");
-        assert_eq!(answer["strict"] == true, self.stack.has_all_features());
+        assert_eq!(answer["strict"] == true, self.stack.0 != Language::Go);
         let save = json!({ "name": "save", "kind": "each", "source": "shop", "types": ["save"] });
         assert!(
             answer["handlers"].as_array().unwrap().contains(&save),

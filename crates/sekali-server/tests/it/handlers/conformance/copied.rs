@@ -84,6 +84,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     // SQLite has one node.
     if database.kind.is_some() {
         setup.two_nodes();
+        setup.two_events_of_one_customer();
     }
     setup.a_move_to_a_library();
 }
@@ -119,6 +120,25 @@ impl Setup<'_> {
         assert_eq!(second["duplicate"], true, "{second}");
         assert_eq!(second["ran"], first["ran"]);
         assert_eq!(self.money("meeting"), "10|1");
+    }
+
+    /// Their entities and balances differ, so only the customer's lock can make the second wait.
+    fn two_events_of_one_customer(&self) {
+        let of_ann = |id: &str| {
+            self.open_balance(id);
+            self.begin_asking(&payment(id, ""), &json!({ "customer": "ann" }))
+        };
+        let mut first = None;
+        let held = self
+            .app
+            .hold("inside", "ann-1", || first = Some(of_ann("ann-1")));
+        let second = of_ann("ann-2");
+        self.database.wait_until_blocked();
+        drop(held);
+
+        for request in [first.unwrap(), second] {
+            assert_eq!(answer_of(request)["result"], "done");
+        }
     }
 
     /// As numbers, 10 would follow 9. In a dictionary, B would follow a.

@@ -1,4 +1,4 @@
-//! The libraries for Go and Rails have no `strict`, so only the storm finds a write outside the
+//! The library for Go cannot see other connections, so only the storm finds a write outside the
 //! event's transaction.
 
 use crate::handlers::conformance::receiver;
@@ -13,16 +13,7 @@ const CHECK: &str = "select amount, (select count(*) from ledger) as entries fro
 #[test]
 #[ignore = "needs Go and PostgreSQL"]
 fn a_write_through_the_global_connection_in_go_is_a_fault() {
-    only_the_write_beside_is_a_fault(Stack(Language::Go, "database/sql"));
-}
-
-#[test]
-#[ignore = "needs Rails and PostgreSQL"]
-fn a_write_through_another_connection_in_rails_is_a_fault() {
-    only_the_write_beside_is_a_fault(Stack(Language::Ruby, "rails"));
-}
-
-fn only_the_write_beside_is_a_fault(stack: Stack) {
+    let stack = Stack(Language::Go, "database/sql");
     let database = TestStore::on(Kind::Postgres);
     database.run(SCHEMA);
     let app = App::start(stack, &database.url);
