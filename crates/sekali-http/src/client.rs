@@ -20,6 +20,8 @@ mod address;
 mod cache;
 mod connector;
 mod limited;
+#[cfg(debug_assertions)]
+mod loopback;
 mod policy;
 mod stream;
 mod tls;

@@ -65,6 +65,13 @@ impl Connector {
     /// Returns the addresses of a name or a literal address.
     /// Refuses the host if any of them is not allowed.
     async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, FetchError> {
+        let is_private_literal = host.parse().is_ok_and(|ip| !is_public(ip));
+        if !self.allows_private && is_private_literal {
+            return Err(FetchError::AddressNotAllowed);
+        }
+        #[cfg(debug_assertions)]
+        super::loopback::require_in_tests(host);
+
         let found = lookup_host((host, port)).await.map_err(connect_error)?;
         let addresses: Vec<_> = found.collect();
         if !self.allows_private && !addresses.iter().all(|address| is_public(address.ip())) {
