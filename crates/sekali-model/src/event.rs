@@ -200,7 +200,11 @@ impl Sender {
     pub fn around_code<'i>(&self, event_type: &str, id: &'i str) -> Option<(&'i str, &'i str)> {
         let coded_types = self.coded_types.as_ref()?;
         let (main, suffix) = id.split_at(id.find(['@', '#']).unwrap_or(id.len()));
-        let (stem, _) = main.rsplit_once(':')?;
+        let (stem, code) = main.rsplit_once(':')?;
+        // An event without those fields has an id such as `sha256:…`, which has no code.
+        if code.len() > 3 {
+            return None;
+        }
 
         let code_identifies_event = coded_types.iter().any(|coded| coded == event_type);
         if code_identifies_event {
