@@ -515,9 +515,25 @@ mod tests {
             ("  ; ", "empty"),
             ("update t set a = :nobody", ":nobody"),
             ("update t set a = 1; drop table t", "without ;"),
+            ("/* done */ COMMIT", "remove `commit`"),
         ] {
             let problem = Sql::parse(text, &parameters()).unwrap_err();
             assert!(problem.contains(part), "{problem}");
+        }
+    }
+
+    #[test]
+    fn a_statement_may_not_outlast_its_transaction() {
+        for (text, on_postgres, on_mysql) in [
+            ("set role admin", false, true),
+            ("set local role admin", true, true),
+            ("truncate t", true, false),
+            ("create temporary table t (a int)", true, true),
+            ("rollback to savepoint a", true, true),
+        ] {
+            let sql = Sql::parse(text, &[]).unwrap();
+            assert_eq!(sql.postgres.is_ok(), on_postgres, "{text}");
+            assert_eq!(sql.mysql.is_ok(), on_mysql, "{text}");
         }
     }
 }

@@ -71,6 +71,8 @@ impl ParsedStatement {
             kept.push(TokenWithSpan { token, span });
         }
 
+        check_stays_in_transaction(&kept, vendor)?;
+
         let statements = Parser::new(dialect)
             .with_tokens_with_locations(kept)
             .parse_statements();
@@ -101,6 +103,40 @@ impl ParsedStatement {
         }
         (sql + &text[copied..], replacements)
     }
+}
+
+/// Refuses a statement that ends Sekali's transaction, or that outlasts it.
+///
+/// After a commit, a failed attempt would keep its writes, and its retry would repeat them.
+/// A procedure can commit too, but only its database could tell.
+fn check_stays_in_transaction(tokens: &[TokenWithSpan], vendor: Vendor) -> Result<(), String> {
+    const ENDINGS: [&str; 5] = ["begin", "start", "commit", "end", "rollback"];
+    const COMMITS_ON_MYSQL: [&str; 6] = ["alter", "create", "drop", "lock", "rename", "truncate"];
+
+    let mut words = tokens.iter().filter_map(|token| match &token.token {
+        Token::Word(word) => Some(word.value.to_lowercase()),
+        _ => None,
+    });
+    let [first, second] = std::array::from_fn(|_| words.next().unwrap_or_default());
+
+    if ENDINGS.contains(&&*first) && second != "to" {
+        return Err(format!(
+            "remove `{first}`, because Sekali runs an event's statements in one transaction"
+        ));
+    }
+    if vendor == Vendor::MySql && COMMITS_ON_MYSQL.contains(&&*first) && second != "temporary" {
+        return Err(format!(
+            "on MySQL, `{first}` commits the event's transaction, so a retry would repeat what ran \
+             before it"
+        ));
+    }
+    let is_for_transaction = ["local", "constraints"].contains(&&*second);
+    if vendor == Vendor::Postgres && first == "set" && !is_for_transaction {
+        return Err(
+            "write `set local`, because `set` would also apply to later transactions".into(),
+        );
+    }
+    Ok(())
 }
 
 /// Returns the byte range of `:name`, if a parameter starts at this line and column.
