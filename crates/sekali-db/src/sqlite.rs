@@ -94,6 +94,11 @@ impl Drop for ServeLock {
 
 impl SqliteStore {
     pub(crate) fn open(path: &Path, options: &StoreSettings) -> Result<Self> {
+        #[cfg(target_os = "linux")]
+        if !options.allow_unsafe_durability {
+            file::refuse_network_file_system(path)?;
+        }
+
         let lock = options
             .exclusive
             .then(|| lock(path).map(ServeLock))

@@ -138,6 +138,29 @@ fn free_bytes(path: &Path) -> std::io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
+/// Refuses a file on NFS or SMB. SQLite's log needs shared memory and reliable locks, and the
+/// database can be corrupted without them.
+#[cfg(target_os = "linux")]
+pub(super) fn refuse_network_file_system(path: &Path) -> Result<()> {
+    /// The types of NFS, and of the three drivers for SMB, from `linux/magic.h`.
+    const NETWORK_TYPES: [u32; 4] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42];
+
+    // A missing folder is left to SQLite, which names it.
+    let folder = beside(path, "").with_file_name(".");
+    let is_on_network = rustix::fs::statfs(&folder)
+        .is_ok_and(|disk| u32::try_from(disk.f_type).is_ok_and(|own| NETWORK_TYPES.contains(&own)));
+    if !is_on_network {
+        return Ok(());
+    }
+
+    let problem = format!(
+        "{} is on a network file system, where SQLite can be corrupted; use a local disk, a block \
+         volume or a database server, or write store.allow_unsafe_durability = true",
+        path.display()
+    );
+    Err(Error::config("store.url", problem))
+}
+
 /// Refuses a file that another process has open under another hard link.
 /// Each name has its own log, and two logs would corrupt the file.
 ///
