@@ -37,7 +37,7 @@ use crate::settings::{Schema, StoreSettings};
 use crate::upgrade::{facts, should_run};
 
 pub(crate) mod backup;
-mod checkpoint;
+pub(crate) mod checkpoint;
 mod file;
 pub(crate) mod inspect;
 mod log;

@@ -11,7 +11,7 @@ use sekali_model::warning::Warning;
 
 use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::database::Database;
-use crate::error::{Error, Result};
+use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::locks::ForeignLock;
 use crate::migrations::Migration;
 use crate::network::notifications::ListenerEvent;
@@ -244,6 +244,21 @@ impl Store {
         if let Backend::Postgres(store) = &self.inner.backend {
             store.listen(on_event).await;
         }
+    }
+
+    /// Empties SQLite's write-ahead log, which still has the earlier content of changed pages.
+    /// Returns `false` if the database was too busy. A server has no such file to empty.
+    pub async fn truncate_log(&self) -> Result<bool> {
+        let Database::Sqlite(path) = self.database().clone() else {
+            return Ok(true);
+        };
+        let truncate = move || crate::sqlite::checkpoint::truncate_log(&path);
+        let Ok(truncated) = tokio::task::spawn_blocking(truncate).await else {
+            return Ok(false);
+        };
+        truncated
+            .map_err(DbError::from)
+            .step("empty the write-ahead log")
     }
 
     /// Returns the risks that were found in the connection and in the server's settings when the

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use sekali_access::actor::Actor;
 use sekali_db::Store;
-use sekali_db::error::Result;
+use sekali_db::error::{Error, Result};
 use sekali_model::erased::mentions;
 use sekali_model::event::EntityKey;
 use sekali_sources::Sources;
@@ -157,6 +157,15 @@ pub async fn erase(
         .iter()
         .filter(|event| event.entity().is_some() && !planned.contains(&event.seq));
     erased.skipped.extend(arrived.map(|event| event.seq));
+
+    if !store.truncate_log().await? {
+        let problem = "the events are erased, but SQLite's -wal file may still have their data, \
+                       because another program keeps reading the database; repeat the command when \
+                       that has ended";
+        return Err(Error::Conflict {
+            problem: problem.to_owned(),
+        });
+    }
     Ok(erased)
 }
 

@@ -156,6 +156,17 @@ fn pass(db: &Connection) -> rusqlite::Result<i64> {
     db.query_row("pragma wal_checkpoint(passive)", [], |row| row.get("log"))
 }
 
+/// Copies the whole log into the database file, and empties it. Returns `false` if a reader or a
+/// writer has kept it from doing so.
+pub(crate) fn truncate_log(path: &std::path::Path) -> rusqlite::Result<bool> {
+    let db = Connection::open_with_flags(path, rusqlite::OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    // Writers wait as long as this does.
+    db.busy_timeout(Duration::from_secs(3))?;
+    db.query_row("pragma wal_checkpoint(truncate)", [], |row| {
+        Ok(row.get::<_, i64>("busy")? == 0)
+    })
+}
+
 /// Enables the write-ahead log and returns the resulting journal mode. It retries, because SQLite
 /// ignores the busy timeout if several processes open a new file at once.
 pub(super) fn enable_wal(
