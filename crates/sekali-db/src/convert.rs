@@ -65,7 +65,13 @@ impl Converter<'_> {
             // The remaining types have no empty value.
             _ if text.trim().is_empty() => Conversion::Becomes(Cell::Null),
             ColumnType::Integer(range) => number::to_integer(cell, &text, range),
-            ColumnType::Number { whole_digits } => {
+            // SQLite keeps all decimals, whatever the type says.
+            ColumnType::Number {
+                scale: Some(scale), ..
+            } if self.vendor != Vendor::Sqlite && number::has_more_decimals(&text, *scale) => {
+                Conversion::Refused("it has more decimals than the column, and would be rounded")
+            }
+            ColumnType::Number { whole_digits, .. } => {
                 number::to_number(cell, &text, *whole_digits, self.vendor)
             }
             ColumnType::Boolean => as_boolean().unwrap_or(Conversion::Doubtful),

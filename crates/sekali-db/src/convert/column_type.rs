@@ -24,6 +24,8 @@ pub enum ColumnType {
     Number {
         /// How many digits always fit before the point.
         whole_digits: i32,
+        /// How many digits fit after the point, if the type says.
+        scale: Option<i32>,
     },
     /// True or false.
     Boolean,
@@ -99,6 +101,7 @@ impl ColumnType {
                     [precision, scale] => precision - scale,
                     _ => f32::MAX_10_EXP,
                 },
+                scale: sizes.get(1).copied(),
             },
             "bool" | "boolean" => Self::Boolean,
             "bit" if sizes == [1] => Self::Boolean,

@@ -37,6 +37,11 @@ pub(super) fn to_integer(cell: &Cell, text: &str, range: &RangeInclusive<i128>) 
     }
 }
 
+/// Returns whether a number has more than `scale` digits after its point, apart from final zeros.
+pub(super) fn has_more_decimals(text: &str, scale: i32) -> bool {
+    split_decimal(text.trim()).is_some_and(|(_, exponent)| -exponent > i64::from(scale).max(0))
+}
+
 pub(super) fn is_number(text: &str) -> bool {
     split_decimal(text.trim()).is_some()
 }

@@ -63,7 +63,7 @@ fn between<'p>(page: &'p str, start: &str, end: &str) -> Option<&'p str> {
 
 fn values_come_from_the_table_and_name_their_events(store: &TestStore) {
     let (console, cookie) = start(store);
-    let first = json!({ "name": "Ann", "amount": 1.256, "status": { "code": "unseen-1" } });
+    let first = json!({ "name": "Ann", "amount": 1.2, "status": { "code": "unseen-1" } });
     send(&console, "first", "p", 1, first);
     store.wait_applied();
     send(&console, "second", "p", 2, json!({ "state": "active" }));
@@ -81,7 +81,10 @@ fn values_come_from_the_table_and_name_their_events(store: &TestStore) {
     assert_has(&page(), "Now in people");
     assert_has(&row("name"), ">first</a>");
     assert_has(&row("state"), ">second</a>");
-    assert!(!page().contains("differs"), "rounding is no difference");
+    assert!(
+        !page().contains("differs"),
+        "a trailing zero is no difference"
+    );
 
     store.run("update people set name = 'Bea', code = 'unseen-2', note = 'unseen-3'");
     assert_has(&row("name"), "Bea");

@@ -53,7 +53,10 @@ fn agreeing(findings: &Findings, column: &str) -> Vec<String> {
 #[test]
 fn each_conversion_is_found() {
     let time = ColumnType::Timestamp { has_zone: false };
-    let number = ColumnType::Number { whole_digits: 9 };
+    let number = ColumnType::Number {
+        whole_digits: 9,
+        scale: None,
+    };
     let found = findings(
         vec![
             column("paid", time.clone(), 60, |row| {
