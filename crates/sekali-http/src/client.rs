@@ -27,6 +27,7 @@ mod stream;
 mod tls;
 mod transport;
 
+pub(crate) use address::is_public;
 pub(crate) use cache::{CacheLifetimes, KeyCache};
 pub use connector::{Connector, port_of};
 pub use limited::{FetchClient, FetchLimits};

@@ -16,14 +16,14 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_model::reason::{Outcome, Reason};
-use sekali_sources::{Source, traceparent};
+use sekali_sources::{Addresses, Source, traceparent};
 use sekali_verify::{AnswerForm, Rejection, Verified, payload};
 
 use super::answer::{CustomBody, HttpAnswer, plain, request_id};
 use super::body::{BodyLimits, receive as receive_body};
 use super::proxies::{client_address, peer, public_url};
 use super::{ReceiverState, stray};
-use crate::client::FetchError;
+use crate::client::{FetchError, is_public};
 
 mod admit;
 mod apply;
@@ -155,7 +155,7 @@ impl HookRequest<'_> {
         };
         let refused = if self.state.is_stopping() {
             self.refuse(Outcome::Unavailable, Reason::ShuttingDown, closing)
-        } else if !self.is_address_allowed() {
+        } else if !self.is_address_allowed(parts) {
             let details = RefusedDelivery {
                 signature_valid: Some(false),
                 ..closing
@@ -175,11 +175,20 @@ impl HookRequest<'_> {
 
     /// Returns whether the source accepts the sender's address.
     /// If it has a list, an unknown address is refused.
-    fn is_address_allowed(&self) -> bool {
+    fn is_address_allowed(&self, parts: &Parts) -> bool {
         let Some(list) = &self.source.allow_from else {
             return true;
         };
-        self.remote.is_some_and(|remote| list.contains(remote))
+
+        // A proxy in a listed network would let everybody in. A provider's own servers may send
+        // such headers too, but they have public addresses.
+        let is_forwarded = ["forwarded", "x-forwarded-for", "x-real-ip"]
+            .iter()
+            .any(|name| parts.headers.contains_key(*name));
+        let hides_sender =
+            is_forwarded && self.state.config.trusted_proxies == Addresses::default();
+        self.remote
+            .is_some_and(|remote| list.contains(remote) && (!hides_sender || is_public(remote)))
     }
 
     /// Handles a complete request, as a handshake or as a delivery of events.
