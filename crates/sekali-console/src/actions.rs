@@ -94,7 +94,7 @@ impl ConsoleState {
     /// Formats a body for display, with the source's secret and the private values hidden.
     pub(super) fn shown_body(&self, source: &str, body: &[u8]) -> String {
         pretty(
-            &self.sources.hide_secret(source, body),
+            &self.sources.hide_personal(source, body),
             &self.settings.private,
         )
     }
@@ -142,7 +142,7 @@ impl ConsoleState {
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
         let redact = |body: &[u8]| {
             without_private(
-                &self.sources.hide_secret(&source.id, body),
+                &self.sources.hide_personal(&source.id, body),
                 &self.settings.private,
             )
             .into_owned()

@@ -6,6 +6,7 @@ use crate::quoting::quoted;
 use crate::value::Value;
 
 pub(crate) mod describe;
+pub(crate) mod hazards;
 pub(crate) mod references;
 
 /// Runs this database's query about a table.

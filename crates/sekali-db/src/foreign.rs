@@ -92,7 +92,7 @@ async fn from_server<DB: Driver>(
 where
     for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
 {
-    let (url, _) = tls::normalize(url, database)
+    let url = tls::normalize(url, database)
         .map_err(|problem| sqlx::Error::Configuration(problem.into()))?;
     let options = DB::read_url(&url)?;
     let mut db = match DB::Connection::connect_with(&options).await {

@@ -135,6 +135,7 @@ pub use tables::check::{Check, SchemaCheckTarget};
 pub use tables::children::ChildFinder;
 pub use tables::copy::{CopyRows, TableCopy};
 pub use tables::definitions::{ListTables, ReadTable};
+pub use tables::distinct::read_distinct;
 pub use tables::find::RowFinder;
 pub use tables::policy::WritePolicy;
 pub use tables::read::{ReadRow, has_values};

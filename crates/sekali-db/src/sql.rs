@@ -10,9 +10,10 @@
 
 use std::collections::BTreeSet;
 
-use sekali_model::warning::{Warning, WarningCode};
+use sekali_model::warning::Warning;
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
 
+use crate::catalogue::hazards;
 use crate::conn::Conn;
 use crate::convert::{Cell, Vendor, is_rounded};
 use crate::error::DbError;
@@ -53,8 +54,6 @@ pub struct Sql {
     row_choices: Vec<RowChoice>,
     conflict_keys: Vec<BTreeSet<usize>>,
     has_adding_merge: bool,
-    /// Whether the parser knows the statement's syntax.
-    is_parsed: bool,
 }
 
 /// A statement's SQL for one database, or the reason why the statement is invalid there.
@@ -149,7 +148,6 @@ impl Sql {
             row_choices: parsed.map(choice::row_choices).unwrap_or_default(),
             conflict_keys: parsed.map(choice::conflict_keys).unwrap_or_default(),
             has_adding_merge: parsed.is_some_and(changes::has_adding_merge),
-            is_parsed: parsed.is_some(),
         })
     }
 
@@ -362,19 +360,13 @@ impl Sql {
         Ok(())
     }
 
-    /// Warns if the statement cannot be parsed, and about each number that MySQL would compare with
-    /// a text column.
+    /// Finds the tables that the statement cannot rely on, and each number that MySQL would compare
+    /// with a text column.
     pub(crate) async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let mut warnings = Vec::new();
-        if !self.is_parsed {
-            let start: Vec<&str> = self.text.split_whitespace().take(6).collect();
-            let message = format!(
-                "Sekali cannot parse `{} …`, so it assumes that the statement writes every column \
-                 of every table that it names. An older event that arrives later cannot change \
-                 those columns; use simpler syntax, or accept this warning",
-                start.join(" ")
-            );
-            warnings.push(Warning::new(WarningCode::UnparsedStatement, message));
+        for table in self.likely_tables() {
+            warnings.extend(hazards::row_security(conn, &table).await?);
+            warnings.extend(hazards::hidden_table(conn, &table).await?);
         }
         // PostgreSQL refuses such a statement, and SQLite compares as text.
         if let Conn::MySql { .. } = conn {

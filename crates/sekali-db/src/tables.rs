@@ -18,8 +18,6 @@
 //! Without the cycle, each of their functions would take the writer's fields one by one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::catalogue::describe::Table;
 use crate::conn::Conn;
@@ -33,8 +31,8 @@ pub(crate) mod check;
 pub(crate) mod children;
 pub(crate) mod copy;
 pub(crate) mod definitions;
+pub(crate) mod distinct;
 pub(crate) mod find;
-mod loose;
 mod mysql;
 pub(crate) mod policy;
 mod postgres;
@@ -116,8 +114,6 @@ pub struct TableWriter {
     sqlite: sqlite::SqliteWrites,
     mysql: mysql::MySqlRowWriter,
     targets: targets::TargetCache,
-    /// Whether it has run since a [`UnitCheck`](units::UnitCheck) last asked. Clones share it.
-    has_run: Arc<AtomicBool>,
 }
 
 /// The columns of a user's table that an effect writes.
@@ -191,7 +187,6 @@ impl TableWriter {
             sqlite: sqlite::SqliteWrites::new(kind, &columns),
             mysql: mysql::MySqlRowWriter::default(),
             targets: targets::TargetCache::default(),
-            has_run: Arc::default(),
             kind,
             columns,
         }
@@ -208,7 +203,6 @@ impl TableWriter {
         rows: &[ConvertedRow<'_>],
         guarded: bool,
     ) -> Result<WriteOutcome, DbError> {
-        self.has_run.store(true, Ordering::Relaxed);
         let outcome = self
             .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
@@ -225,7 +219,6 @@ impl TableWriter {
         conn: &mut Conn<'_>,
         rows: &[&ConvertedRow<'_>],
     ) -> Result<bool, DbError> {
-        self.has_run.store(true, Ordering::Relaxed);
         let inserted = match conn {
             Conn::Postgres { db, types, wire } => {
                 let insert = async {

@@ -57,7 +57,7 @@ mod write;
 pub(crate) use load::OwnerCache;
 use prepare::{Exclusion, MatchedEvent, source_of};
 pub(crate) use schema_checks::SchemaChecks;
-pub use schema_checks::find_table_lock;
+pub use schema_checks::{find_table_lock, find_table_risks};
 pub(crate) use side_paths::forward::groups::AllForwardGroups;
 pub use side_paths::synchronous::Applier;
 pub use side_paths::synchronous::LeasedEvent;

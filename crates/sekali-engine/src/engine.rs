@@ -10,7 +10,7 @@ use sekali_model::clock::Clock;
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
 use sekali_model::observer::{Observer, Silent};
-use sekali_model::warning::WarningCommand;
+use sekali_model::warning::Accepted;
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{Entrance, Sources};
@@ -32,7 +32,8 @@ use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::WakeSignal;
 use crate::store::{
-    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, expire_all_leases,
+    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, check_environments,
+    check_renamed, expire_all_leases,
 };
 
 mod emitter;
@@ -62,6 +63,8 @@ pub struct EngineOptions {
     pub destinations: Vec<Destination>,
     /// Whether this process delivers messages. Otherwise it only writes them to the outbox.
     pub relays: bool,
+    /// The errors that do not stop the start, as in a config file's `check.accept`.
+    pub accepted: Accepted,
 }
 
 impl EngineOptions {
@@ -77,6 +80,7 @@ impl EngineOptions {
             forwarder: None,
             destinations: Vec::new(),
             relays: true,
+            accepted: Accepted::default(),
         }
     }
 }
@@ -121,6 +125,12 @@ impl Engine {
             ));
         }
 
+        options.sources.check_confirmation()?;
+        options
+            .accepted
+            .enforce(options.sources.risks())
+            .map_err(refusal)?;
+
         let editions = options.sources.iter().map(|source| source.edition);
         let edition = editions.reduce(Option::and).flatten();
         migrate(&store, &options, edition).await?;
@@ -133,7 +143,8 @@ impl Engine {
         options: EngineOptions,
         fetchers: Fetchers,
     ) -> Result<Self> {
-        for warning in WarningCommand::Serve.select(store.warnings()) {
+        let warnings = options.accepted.enforce(store.warnings().to_vec());
+        for warning in warnings.map_err(refusal)? {
             tracing::warn!(
                 target: "sekali::engine",
                 event = "store.warning",
@@ -261,6 +272,21 @@ impl Engine {
     /// Returns the handle for pull destinations, if this process delivers messages.
     pub fn pull(&self) -> Option<&Pull> {
         self.pull.as_ref()
+    }
+
+    /// Fails if an effect of `next` that this engine does not have would be refused.
+    pub async fn check_successor(
+        &self,
+        next: &Sources,
+        accepted: &Accepted,
+        workers: usize,
+    ) -> Result<()> {
+        if runs_effects(next, workers) {
+            self.schema_checks
+                .check_replacement(&self.store, next, accepted)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Wakes the workers now instead of at the next poll.
@@ -550,13 +576,15 @@ async fn check_config(store: &Store, options: &EngineOptions) -> Result<SchemaCh
         ..
     } = options;
     let schema_checks = if runs_effects(sources, *workers) {
-        SchemaChecks::check(store, sources).await?
+        SchemaChecks::check(store, sources, &options.accepted).await?
     } else {
         SchemaChecks::default()
     };
 
     sources.check_destinations(destinations)?;
     check_retired(store, sources, destinations, retired).await?;
+    check_renamed(store, sources, retired).await?;
+    check_environments(store, sources).await?;
     Ok(schema_checks)
 }
 
@@ -583,18 +611,9 @@ fn runs_effects(sources: &Sources, workers: usize) -> bool {
     workers > 0 || sources.iter().any(|source| source.is_synchronous())
 }
 
-/// Fails if an effect that is new or changed in `next`, compared with the `running` sources, does
-/// not match its table.
-pub async fn check_new_effects(
-    store: &Store,
-    next: &Sources,
-    running: &Sources,
-    workers: usize,
-) -> Result<()> {
-    if runs_effects(next, workers) {
-        SchemaChecks::check_replacement(store, next, running).await?;
-    }
-    Ok(())
+/// Creates the error for what [`Accepted::enforce`] has refused.
+pub fn refusal(problem: String) -> Error {
+    Error::Conflict { problem }
 }
 
 /// Fails if a source or destination has pending work, but is neither configured nor listed as

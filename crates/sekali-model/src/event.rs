@@ -165,6 +165,10 @@ pub struct NewEvent {
     pub traceparent: Option<String>,
     /// Its initial state.
     pub initial_state: InitialState,
+    /// Why its sender gets 400, although the event is stored.
+    pub refusal: Option<Reason>,
+    /// The id that its preset used to read, if that is another one.
+    pub former_id: Option<String>,
     /// If an invalid field makes the event a dead letter, the message that names that field.
     pub problem: Option<String>,
     /// The detail code of that problem, if it has one.
@@ -270,9 +274,13 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Returns the event id without its last suffix, if the preset adds suffixes. An imported key,
-    /// or an event from before the suffix, is stored under that id.
+    /// Returns the id under which an older event or an imported key may be stored: the one that the
+    /// preset used to read, or the event id without its last suffix.
     pub fn former_id(&self) -> Option<&str> {
+        if let Some(id) = &self.event.former_id {
+            return Some(id);
+        }
+
         let has_suffixes = self
             .source
             .id_rules

@@ -2,7 +2,7 @@
 //! messages.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use base64::Engine as _;
@@ -151,6 +151,52 @@ pub fn without_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
         return Cow::Borrowed(body);
     }
     Cow::Owned(take_secrets(body, names, &mut BTreeSet::new()))
+}
+
+/// Masks the sender's secret in a body that is passed on, and keeps everything else.
+///
+/// A body that has none of the fields is returned unchanged. In JSON, a member of the same name
+/// that is nested more deeply is the sender's data, unless it repeats the secret.
+///
+/// Example: `{"token": "s", "card": {"token": "c"}}` keeps `c`.
+pub fn mask_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
+    if names.is_empty() {
+        return Cow::Borrowed(body);
+    }
+    let Ok(mut json) = Json::parse(body) else {
+        return without_secrets_if_present(body, names);
+    };
+    let Some(secret) = outermost_member(&json, names).cloned() else {
+        return Cow::Borrowed(body);
+    };
+
+    walk(&mut json, &mut |_, value| {
+        if *value == secret {
+            *value = Json::String(Text::Borrowed(HIDDEN));
+        }
+    });
+    Cow::Owned(json.to_string().into_bytes())
+}
+
+/// Returns the least nested text of a member with one of these names.
+fn outermost_member<'a, 'j>(json: &'a Json<'j>, names: &[String]) -> Option<&'a Json<'j>> {
+    let mut to_visit = VecDeque::from([json]);
+    while let Some(next) = to_visit.pop_front() {
+        match next {
+            Json::Object(members) => {
+                for (name, value) in members.iter() {
+                    let is_named = names.iter().any(|secret| name.as_str() == Some(secret));
+                    if is_named && value.as_str().is_some() {
+                        return Some(value);
+                    }
+                    to_visit.push_back(value);
+                }
+            }
+            Json::Array(items) => to_visit.extend(items.iter()),
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Like [`without_secrets`], but returns a body that has none of the fields unchanged.
@@ -410,6 +456,22 @@ mod tests {
             hide(&mut json, &[path.to_owned().try_into().unwrap()]);
             let shown = json.to_string();
             assert!(!shown.contains('X') && shown.contains("kept"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_body_that_is_passed_on_loses_only_the_secret() {
+        let names = ["token".to_owned()];
+        for (body, passed_on) in [
+            (
+                r#"{"card":{"token":"c"},"token":"fake","again":"fake"}"#,
+                r#"{"card":{"token":"c"},"token":"•••","again":"•••"}"#,
+            ),
+            ("data=%7B%7D&token=fake", "data=%7B%7D&token=•••"),
+            ("{ \"id\": 1 }", "{ \"id\": 1 }"),
+            ("<id>1</id>", "<id>1</id>"),
+        ] {
+            assert_eq!(mask_secrets(body.as_bytes(), &names), passed_on.as_bytes());
         }
     }
 

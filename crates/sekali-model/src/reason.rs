@@ -153,9 +153,8 @@ codes! {
         Malformed = "rejected_malformed",
             "The request does not contain a valid event.",
             "The default status is 400, or 415 for a compressed body. Usually the body is not \
-            JSON, or a path in the source's `map` is wrong. `sekali refusals list` shows the \
-            reason. With `unusable = \"store\"`, which is the default with a preset, Sekali keeps \
-            such an event as a dead letter instead, provided that it can read the event's id.";
+            JSON, or a path in the source's `map` is wrong. If Sekali can read the event's id, it \
+            keeps the event as a dead letter. Otherwise `sekali refusals list` shows the reason.";
         TooLarge = "rejected_too_large",
             "The body is larger than the limit.",
             "The status is 413, and the event is not stored. Raise `server.max_body`, and have the \
@@ -485,8 +484,8 @@ codes! {
         OccurredAtInFuture = "occurred_at_in_future",
             "The time of the event is too far in the future.",
             "The limit is the source's `max_future`, which is 5 minutes by default. Check both \
-            clocks, `map.time_unit` and `map.time_offset`. With `unusable = \"store\"`, Sekali \
-            delays such an event and does not refuse it.";
+            clocks, `map.time_unit` and `map.time_offset`. Sekali stores such an event, and \
+            delays it.";
         PositionMissing = "position_missing",
             "The event has neither a version nor a time to order it by.",
             "An effect with `order = \"latest_wins\"` needs one of the two. Correct `map.version` \

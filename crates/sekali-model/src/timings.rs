@@ -42,8 +42,6 @@ pub const RECORD_HANDLERS: Timing = Timing::seconds(2);
 /// A handler is missing once no answer has named it for this long.
 /// During a rolling deploy, some answers still do.
 pub const HANDLER_MISSING_AFTER: Timing = Timing::seconds(15);
-/// The time between two checks of the units of the amounts that a node has written.
-pub const CHECK_UNITS: Timing = Timing::seconds(10);
 /// Two nodes may have different settings for this long, as they do during a rolling deploy.
 pub const DISAGREE_AFTER: Timing = Timing::seconds(180);
 /// How long a node counts as active after traffic or a change.

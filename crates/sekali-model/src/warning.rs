@@ -1,17 +1,19 @@
-//! Warnings: settings that can be used but carry a risk.
+//! Settings that can be parsed, but lead or may lead to a wrong result.
 //!
-//! Each kind is declared once, in `codes`. That declaration decides which searches a command runs,
-//! and which warnings it shows.
+//! Each kind is declared once, in `codes`, with a [`Severity`] that says whether it is an error.
+//! `serve`, `reload` and `check` all ask [`Accepted`] about what they have found, so they agree.
 //!
-//! # Add a warning
+//! # Add a code
 //!
-//! 1. Declare it at the end of `warning/codes.rs`, with `strict: OnlyAll` unless it is about a new
-//!    key. `sekali explain` and the reference print its `meaning` and `remedy`. `found_by` names
-//!    the search that finds it, and the search decides whether it needs the file, the database or
-//!    events. `shown_by` names the commands.
-//! 2. Return `Warning::new(WarningCode::NAME, message)` from that search. Each variant of
-//!    `WarningSearch` names its function. Add `.about(effect)` if the warning is about one effect,
-//!    so that `check.accept` can single it out.
+//! First ask whether Sekali can do the right thing by itself. If not, and the setting can lose,
+//! double or leak something, it is an error. A warning is only for what is usually harmless, and
+//! advice on tuning belongs to `doctor`.
+//!
+//! 1. Declare it in `warning/codes.rs`. `sekali explain` and the reference print its `meaning` and
+//!    `remedy`.
+//! 2. Return `Warning::new(WarningCode::NAME, message)` from `Source::risks`, `Config::warnings` or
+//!    an effect's `Check`. The message names the line to write. Add `.about(effect)` if it is about
+//!    one effect, so that `check.accept` can single it out.
 //! 3. Stage it in a config file in the server's `tests/it/snapshots/cases`, or else in
 //!    `snapshots/warnings.rs`.
 //! 4. Write the snapshots and the reference with the command below, and read the difference. Some
@@ -23,15 +25,16 @@
 //! ```
 //!
 //! No command needs a change. If you forget step 2 or 3, `every_warning_is_shown` names the code.
-//! Another test fails if `shown_by` has a command that cannot run the search.
 
 use std::fmt;
 
+mod accepted;
 mod codes;
 mod spec;
 
+pub use accepted::Accepted;
 pub use codes::WarningCode;
-pub use spec::{SearchInput, Strictness, WarningCommand, WarningSearch, WarningSpec};
+pub use spec::{SearchInput, Severity, WarningSpec};
 
 /// A risk in the configuration or in the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +47,8 @@ pub struct Warning {
     /// The name of the effect that the warning is about.
     /// With it, `check.accept` can accept the warning for this effect only.
     pub effect: Option<String>,
+    /// Whether it stops Sekali, unless it is accepted.
+    pub is_error: bool,
 }
 
 impl Warning {
@@ -53,6 +58,39 @@ impl Warning {
             code,
             message: message.into(),
             effect: None,
+            is_error: code.spec().severity != Severity::Warning,
+        }
+    }
+
+    /// Marks a case of [`Severity::ErrorIfSure`] that may well be harmless, and so is only a
+    /// warning.
+    #[must_use]
+    pub fn unsure(self) -> Self {
+        debug_assert_eq!(self.code.spec().severity, Severity::ErrorIfSure);
+        Self {
+            is_error: false,
+            ..self
+        }
+    }
+
+    /// Returns the entry of `check.accept` that accepts it, or `None` if nothing does.
+    pub fn accept_entry(&self) -> Option<String> {
+        if self.code.spec().severity == Severity::Error {
+            return None;
+        }
+        Some(match &self.effect {
+            Some(effect) => format!("{}:{effect}", self.code),
+            None => self.code.to_string(),
+        })
+    }
+
+    /// Formats it for a user who has not accepted it. An error then says how to do that.
+    pub fn with_hint(&self) -> String {
+        match self.accept_entry() {
+            Some(entry) if self.is_error => {
+                format!("{self}; if you mean it, add {entry:?} to check.accept")
+            }
+            _ => self.to_string(),
         }
     }
 
@@ -87,57 +125,20 @@ impl WarningCode {
     pub fn is_accepted_by_effect(self) -> bool {
         self == Self::UncheckedTenant
     }
-
-    /// Returns whether `check --strict` fails on this warning.
-    pub fn is_strict(self) -> bool {
-        self.spec().strict == Strictness::Always
-    }
-}
-
-impl WarningCommand {
-    /// Returns whether this command shows warnings with this code.
-    pub fn shows(self, code: WarningCode) -> bool {
-        code.spec().shown_by.contains(&self)
-    }
-
-    /// Returns whether this command runs a search.
-    /// It does if it shows any of the warnings that the search finds.
-    pub fn runs(self, search: WarningSearch) -> bool {
-        WarningCode::ALL
-            .iter()
-            .any(|code| code.spec().found_by == search && self.shows(*code))
-    }
-
-    /// Keeps the warnings that this command shows.
-    pub fn select(self, found: &[Warning]) -> impl Iterator<Item = &Warning> {
-        found.iter().filter(move |warning| self.shows(warning.code))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Each command can call only some searches.
-    /// It would silently miss a warning that another search finds.
     #[test]
-    fn each_command_is_able_to_run_its_searches() {
-        use WarningCommand::{Check, Doctor, Reload, Serve};
-        for code in WarningCode::ALL {
-            let able: &[WarningCommand] = match code.spec().found_by {
-                WarningSearch::Settings | WarningSearch::Effects | WarningSearch::Connection => {
-                    &[Check, Doctor, Serve]
-                }
-                WarningSearch::Tables => &[Check, Serve],
-                WarningSearch::PacketSize | WarningSearch::Providers => &[Check],
-                WarningSearch::Catalog
-                | WarningSearch::RecentEvents
-                | WarningSearch::StoredOrder
-                | WarningSearch::ListRows => &[Check, Doctor, Reload],
-            };
-            for command in code.spec().shown_by {
-                assert!(able.contains(command), "{command:?} cannot find {code}");
-            }
-        }
+    fn warnings_are_rare() {
+        let may_warn = WarningCode::ALL.iter().filter(|code| {
+            matches!(
+                code.spec().severity,
+                Severity::Warning | Severity::ErrorIfSure
+            )
+        });
+        assert!(may_warn.count() <= 20);
     }
 }

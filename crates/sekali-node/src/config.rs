@@ -16,15 +16,15 @@ use sekali_engine::queue::lock::Lock;
 use sekali_http::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
+use sekali_model::warning::Accepted;
 use sekali_sources::{
     Addresses, FilterSandbox, RateLimit, Source, SourceDefinition, Sources, hide_body_secret,
 };
 use sekali_status::display::body::without_private;
 use sekali_status::health::ALERTS;
-use sekali_verify::{Pointer, Span};
+use sekali_verify::Span;
 use serde::Deserialize;
 
-mod accept;
 mod admin;
 mod alerts;
 mod applications;
@@ -51,13 +51,13 @@ mod store;
 pub mod template;
 mod tls;
 mod trace;
+mod tuning;
 mod units;
 mod unsigned;
 mod variables;
 mod warnings;
 
 use crate::files;
-pub use accept::CheckConfig;
 pub(crate) use admin::AdminConfig;
 pub(crate) use alerts::AlertsConfig;
 pub(crate) use destination::DestinationConfig;
@@ -213,8 +213,8 @@ pub struct Config {
     pub(crate) admin: Option<AdminConfig>,
     /// If absent, no alerts are emitted.
     pub(crate) alerts: Option<AlertsConfig>,
-    /// The warnings that are accepted.
-    pub check: CheckConfig,
+    /// The errors and warnings that are accepted.
+    pub check: Accepted,
     /// The format and level of the log.
     pub log: LogConfig,
     pub(crate) metrics: MetricsConfig,
@@ -404,8 +404,11 @@ impl Config {
     pub fn sources(&self) -> anyhow::Result<Sources> {
         let resolve = |reference: &str| self.resolver.secret(reference);
         let sources = self.source.iter().map(|source| {
-            let source = Source::new(self.with_variables(source)?, &resolve)?
-                .hiding(self.private().to_vec());
+            let source = Source::new(self.with_variables(source)?, &resolve)?;
+            let source = match self.written_private() {
+                Some(paths) => source.hiding(paths.to_vec()),
+                None => source.hiding_personal(),
+            };
             Ok(if self.server.max_body.is_some() {
                 source
             } else {
@@ -491,11 +494,6 @@ impl Config {
     pub fn place_of(&self, field: &str) -> Option<String> {
         let (name, text) = &self.file;
         line_of(text, field).map(|line| format!("{name}:{line}"))
-    }
-
-    /// Returns the paths of the body values that must be hidden.
-    pub fn private(&self) -> &[Pointer] {
-        self.admin.as_ref().map_or(&[], |admin| &admin.private)
     }
 
     /// Returns a function that takes a source's id and a body, and removes the private values and

@@ -23,11 +23,11 @@ use crate::telemetry;
 
 mod config_file;
 mod history;
+mod order;
 mod prune;
 mod reload;
 mod serving;
 mod setup;
-mod units;
 mod upgrade;
 
 pub use prune::prune_all;

@@ -27,6 +27,7 @@ use sekali_engine::engine::EngineOptions;
 use sekali_model::error::chain;
 use sekali_sources::{Effect, ImportSettings, ReconcileSettings, Source, SourceDefinition};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
+use sekali_status::incidents::units::UnitWatch;
 
 use crate::api::ProviderApi;
 use crate::api::state::{FinishRun, LeasedState, RunLease, RunStart, ScheduleRetry};
@@ -71,6 +72,7 @@ pub struct Importer {
     reconcile: ReconcileSettings,
     /// Reads the provider's log, if there is one.
     reconciler: Option<Reconciler>,
+    units: UnitWatch,
 }
 
 /// Which objects a run reads.
@@ -136,6 +138,7 @@ impl Importer {
         engine: EngineOptions,
         api: Option<ProviderApi>,
         reconciler: Option<Reconciler>,
+        units: UnitWatch,
     ) -> Result<Self> {
         let importer = Self {
             source,
@@ -144,6 +147,7 @@ impl Importer {
             settings: config.import.clone().unwrap_or_default(),
             reconcile: config.reconcile.clone().unwrap_or_default(),
             reconciler,
+            units,
         };
         let Self {
             source, settings, ..

@@ -55,6 +55,9 @@ pub struct Init {
     /// webhooks, and reads the objects to compare with the table's rows
     #[arg(long, value_name = "REFERENCE", requires = "payload")]
     api_key: Option<String>,
+    /// Whether `api_key` is only the default of a provider that has to confirm its deliveries.
+    #[arg(skip)]
+    is_key_implied: bool,
     /// Keep a copy of the provider's objects, in a new table for each kind.
     /// KINDS names only some, as in subscription,product
     #[arg(long, value_name = "KINDS", num_args = 0..=1, default_missing_value = "", requires = "payload", conflicts_with_all = ["table", "sample", "object", "key"])]
@@ -122,6 +125,18 @@ impl Init {
         );
         if let Some(reference) = &self.api_key {
             api::check_reference(reference)?;
+        }
+
+        let is_in_file = |preset: &&Preset| {
+            let sources = Config::load(Some(&path)).map(|config| config.source);
+            let mut sources = sources.into_iter().flatten();
+            self.add && sources.any(|source| source.preset.as_deref() == Some(preset.name))
+        };
+        if self.api_key.is_none() {
+            self.api_key = preset
+                .filter(|preset| !is_in_file(preset))
+                .and_then(api::confirming_key);
+            self.is_key_implied = self.api_key.is_some();
         }
 
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
@@ -223,6 +238,11 @@ impl Init {
                 file::variable(self.source_id(), "API_KEY")
             ));
         }
+    }
+
+    /// Returns the key with which `init` itself may call the provider.
+    fn given_api_key(&self) -> Option<&String> {
+        self.api_key.as_ref().filter(|_| !self.is_key_implied)
     }
 
     fn is_bare(&self) -> bool {

@@ -20,7 +20,7 @@ use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_model::reason::Reason;
-use sekali_verify::{Payloads, Preset, ValueSource, View};
+use sekali_verify::{PayloadObject, Payloads, Preset, ValueSource, View};
 
 use crate::handler::ErasedHandler;
 use crate::mapping::{ActiveRules, FieldReader, Mapping};
@@ -34,6 +34,7 @@ mod key;
 mod kind;
 mod mismatch;
 mod plan;
+mod preset_defaults;
 mod reading;
 mod state_column;
 mod states;
@@ -45,6 +46,7 @@ pub(crate) use check::needs::{SourceEffects, check_row_dependencies};
 pub use check::remedy::OrderDifference;
 pub(crate) use check::risks::between as risk_between;
 pub use check::spelling::UnknownName;
+pub use check::table_risks::{FindTableRisks, is_replaceable_status};
 pub use definition::EffectDefinition;
 pub use footprint::{ColumnValue, GivenColumn};
 pub use imports::{ImportWriteMask, ObjectForm};
@@ -58,6 +60,7 @@ pub use kind::statements::{PlannedStatements, Statements};
 pub use kind::transition::{PlannedTransition, Transition};
 pub use kind::{EffectAction, EffectPlan};
 pub use mismatch::{clearly_matches, payment_fields, row_mismatch};
+pub(crate) use preset_defaults::build_effects;
 pub use reading::{EffectValues, NeededRow};
 pub(crate) use states::StateRule;
 pub use stored_rows::ListReader;
@@ -86,6 +89,8 @@ pub struct Effect {
     pub(crate) accepts_fetched: bool,
     timeout: Option<Duration>,
     act: EffectAction,
+    /// Why the effect lacks the preset's states, although it writes a payment's status.
+    unordered_status: Option<String>,
 }
 
 impl Effect {
@@ -116,6 +121,7 @@ impl Effect {
             order,
             timeout: config.timeout.map(Duration::from),
             act,
+            unordered_status: None,
         };
         effect.check_items()?;
         effect.check_explicit(config.order.is_some())?;
@@ -168,6 +174,7 @@ impl Effect {
             accepts_fetched: false,
             timeout: None,
             act: EffectAction::Handler(handler),
+            unordered_status: None,
         }
     }
 
@@ -234,19 +241,20 @@ impl Effect {
         preset: Option<&Preset>,
         mapping: &Mapping,
     ) -> Result<(), String> {
-        let Some(definition) = self
+        let written = self
             .message()
-            .and_then(|message| message.follow_states.as_ref())
-        else {
+            .and_then(|message| message.follow_states.as_ref());
+        // An effect that drops late events cannot follow states.
+        if written.is_none() && (!self.is_for_app() || self.is_ordered()) {
             return Ok(());
-        };
+        }
         if !self.is_for_app() {
             return Err("applies only to a destination with kind = \"app\"".into());
         }
 
         let payloads = mapping.payloads(preset);
-        let mut objects =
-            definition.objects(&payloads, |object| !self.types_of(object).is_empty())?;
+        let is_sent = |object: &PayloadObject| !self.types_of(object).is_empty();
+        let mut objects = follow::followed_objects(written, &payloads, is_sent)?;
         if self.is_ordered() && !objects.is_empty() {
             return Err("also needs the events that arrive late, so remove order = \
                 \"latest_wins\""
@@ -358,6 +366,11 @@ impl Effect {
     /// Returns whether the effect may run SQL or Rust code that a user wrote.
     pub fn runs_user_code(&self) -> bool {
         self.facts().runs_user_code
+    }
+
+    /// Returns whether the effect hands the event to code that Sekali cannot read.
+    pub(crate) fn reaches_application(&self) -> bool {
+        self.facts().reaches_application
     }
 
     /// Returns whether running the effect twice is harmless.

@@ -78,7 +78,7 @@ pub use effect::{
     ColumnValue, EffectValues, GivenColumn, NeededRow, OrderDifference, UnknownName, ValueShape,
     clearly_matches, payment_fields, row_mismatch,
 };
-pub use source::FindListsWithoutTenant;
+pub use effect::{FindTableRisks, is_replaceable_status};
 
 // The values that are taken from an event.
 pub use effect::{

@@ -33,6 +33,8 @@ pub struct Destination {
     pub outlet: Option<Arc<dyn Publisher>>,
     /// Whether the messages of an entity are sent one at a time, in order.
     pub in_order: bool,
+    /// Whether the user has asked for that order, so that a source without entities is a mistake.
+    pub needs_entities: bool,
     /// Whether a dead letter blocks the entity's later messages until an operator resolves it.
     pub blocks_on_dead: bool,
     /// The retry policy.
@@ -64,6 +66,7 @@ impl Destination {
             id: id.into(),
             outlet: None,
             in_order: false,
+            needs_entities: false,
             blocks_on_dead: false,
             retry: Retry {
                 base: Duration::from_secs(5),
@@ -77,10 +80,12 @@ impl Destination {
     }
 
     /// Returns the body of a source's event as this destination gets it.
+    /// None gets the sender's secret, with which it could forge events.
     pub fn edited(&self, body: Bytes, source: &str, sources: &Sources) -> Bytes {
-        match &self.edit {
-            Some(edit) => edit(sources.hide_secret(source, &body).into_owned().into()),
-            None => body,
+        match (&self.edit, sources.get(source)) {
+            (Some(edit), _) => edit(sources.hide_personal(source, &body).into_owned().into()),
+            (None, Some(source)) => source.masked(body),
+            (None, None) => sources.hide_secret(source, &body).into_owned().into(),
         }
     }
 }

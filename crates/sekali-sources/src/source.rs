@@ -23,10 +23,11 @@ use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::{ConfiguredTieBreakers, GapRules, OrderedTable, RULES, Rule, SourceRules};
 use sekali_verify::{
-    AnswerForm, Handshake, IgnoredKey, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection,
-    Request, Revision, Scheme, Settings, Unusable, Verified, Verifier, Verify, signs_places,
+    AnswerForm, Handshake, IgnoredKey, KeyDocuments, Payloads, Pointer, Preset, Rejection, Request,
+    Scheme, Settings, Unusable, Verified, Verifier, Verify,
 };
 
+use crate::app::FORWARD;
 use crate::effect::{ContextPaths, Effect, EffectValues, RowEffect, ordered_tables};
 use crate::forward::Forward;
 use crate::handler::Handler;
@@ -42,6 +43,7 @@ mod fetch;
 mod ignored;
 mod mapping;
 mod payment;
+mod personal;
 mod private_paths;
 mod secrets_query;
 mod setting;
@@ -63,7 +65,7 @@ pub use payment::{Payment, PaymentReader};
 pub use secrets_query::{MAX_SECRET_ROWS, SecretsQuery};
 pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 pub use sources::Sources;
-pub use tenant_risks::FindListsWithoutTenant;
+pub(crate) use tenant_risks::tenant_warning;
 use verification::verifier;
 
 /// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.
@@ -108,6 +110,7 @@ pub struct Source {
     pub own_order: ConfiguredTieBreakers,
     /// The provider's environment, live or test, whose events the source runs.
     pub environment: Option<EnvironmentSetting>,
+    has_written_environment: bool,
     first_ignored: environment::FirstIgnored,
     /// The ordering rules. Tests remove one to show that it is needed.
     pub rules: &'static [Rule],
@@ -136,6 +139,8 @@ pub struct Source {
     pub keep_rejected: u32,
     /// The body fields whose values are redacted.
     pub private: Vec<Pointer>,
+    /// The preset's personal fields, which are redacted if the user has listed none.
+    personal: Vec<Pointer>,
     /// The names of the body fields in which the sender puts the secret.
     pub body_secrets: Vec<String>,
     /// Whether its settings say `edition = 2`.
@@ -147,7 +152,12 @@ pub struct Source {
     /// Whether `import.handlers` applies.
     /// Messages to applications are then held until the first import is complete.
     pub imports_to_handlers: bool,
-    /// Whether the source has `fetch = true`.
+    /// Whether the source has neither a preset nor a `map.event_id`.
+    lacks_event_id: bool,
+    /// Whether the provider does not sign an event's state, and the source neither has it confirmed
+    /// nor says `fetch = false`.
+    believes_unsigned_state: bool,
+    /// Whether the source fetches objects.
     fetches: bool,
     /// Whether there is a description of the provider's event log.
     knows_log: bool,
@@ -203,6 +213,7 @@ impl Source {
         let preset = config.preset()?;
         let rules = config.rules(preset)?;
         let body_secrets = config.body_secrets();
+        let has_written_environment = config.environment.is_some();
         config.settle_environment(preset)?;
         let own_order = config.own_order();
         let objects = config.objects()?;
@@ -222,30 +233,18 @@ impl Source {
         };
         config.check_handshakes(!schemes.is_empty())?;
 
-        let effects = config.effects(&rules)?;
-        config.check_order(&effects, &rules)?;
+        let mapping = config.mapping(rules, preset, &schemes);
+        let effects = config.effects(&mapping, preset)?;
+        config.check_order(&effects, &mapping.rules)?;
         config.check_fetching(&objects, &effects)?;
         let has_transitions = effects.iter().any(|effect| effect.machine().is_some());
-        let mapping = config.mapping(rules, preset, &schemes);
         let kept_headers = config.kept_headers(&mapping)?;
         config.check_paths(&effects, &mapping, &kept_headers)?;
 
         let sync_lease = config.sync_lease(mapping.has_batches())?;
         let sender = Arc::new(config.sender(preset, &mapping, &objects)?);
 
-        // The replay guard detects a signed body that is sent again under another id. So it needs a
-        // signature that covers the whole body but not the id, and one event in each body.
-        let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
-        let can_guard =
-            covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
-        // A source without secrets sees no signature.
-        // Its guard would compare bodies alone, although their signed times differ.
-        let signs_time = schemes.iter().any(Scheme::signs_time);
-
-        let mark = match &config.environment_mark {
-            Some(mark) if config.has_one_environment() => &mark.at.0[..],
-            _ => &[],
-        };
+        let replay_guard = config.replay_guard(&schemes, &mapping, resolve.is_some())?;
 
         Ok(Self {
             id: sender.id.clone(),
@@ -259,14 +258,17 @@ impl Source {
             sender,
             edition: config.edition,
             imports_to_handlers: config.imports_to_handlers(&objects),
+            lacks_event_id: preset.is_none() && config.map.event_id.is_none(),
+            believes_unsigned_state: config.believes_unsigned_state(&objects),
             objects,
             fetches: config.fetches(),
             knows_log: config.log_api().is_some(),
             own_order,
             environment: config.environment,
+            has_written_environment,
             first_ignored: environment::FirstIgnored::default(),
             path: config.path.clone().unwrap_or_else(|| config.id.clone()),
-            context: ContextPaths::of(&effects, mark, &kept_headers),
+            context: ContextPaths::of(&effects, config.mark_places(), &kept_headers),
             effects,
             unusable: config.unusable.unwrap_or_default(),
             strict_expiry: config.strict_expiry,
@@ -274,6 +276,7 @@ impl Source {
             tie: config.tie(preset),
             rules: RULES,
             private: Vec::new(),
+            personal: Vec::new(),
             body_secrets,
             require_version: config.require_version,
             ordering: config.order.clone(),
@@ -305,7 +308,7 @@ impl Source {
             verifier,
             secrets_query,
             custom: None,
-            replay_guard: config.replay_guard(can_guard)? && (resolve.is_some() || !signs_time),
+            replay_guard,
         })
     }
 
@@ -337,7 +340,12 @@ impl Source {
 
     /// Returns the values of a body that no error may quote.
     pub fn private_values(&self, body: &[u8]) -> Private {
-        Private::of(body, &self.private).with_secrets(body, &self.body_secrets)
+        let private = if self.personal.is_empty() {
+            Private::of(body, &self.private)
+        } else {
+            self.personal_values(body)
+        };
+        private.with_secrets(body, &self.body_secrets)
     }
 
     /// Returns the paths whose values a viewer must not see in a row: the private ones, and those
@@ -347,7 +355,12 @@ impl Source {
             .body_secrets
             .iter()
             .filter_map(|name| format!("/{name}").try_into().ok());
-        self.private.iter().cloned().chain(secrets).collect()
+        self.private
+            .iter()
+            .chain(&self.personal)
+            .cloned()
+            .chain(secrets)
+            .collect()
     }
 
     /// Tells the source which destinations have `kind = "app"`.
@@ -376,21 +389,6 @@ impl Source {
     pub fn feeds_app(&self) -> bool {
         self.forward.as_ref().is_some_and(Forward::is_for_app)
             || self.effects.iter().any(Effect::is_for_app)
-    }
-
-    /// Returns whether revision 2 or 3 of the preset would give some events another entity than the
-    /// source's revision does.
-    ///
-    /// Revision 4 is left out. `check --strict` fails if this is true, and it must pass a file
-    /// whose `edition = 2` selects revision 3.
-    pub fn has_newer_entities(&self) -> bool {
-        let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
-        let rules = &self.mapping.rules;
-        rules
-            .all
-            .iter()
-            .filter(|rule| rule.revision <= Revision::Third)
-            .any(|rule| rule.revision > rules.revision && renames(rule))
     }
 
     /// Uses the provider's documented size limit instead of the receiver's `max_body`, if the
@@ -525,14 +523,6 @@ impl Source {
             .collect()
     }
 
-    /// Returns whether a type of [`Self::repeating_types`] repeats only in the tenant that its body
-    /// names.
-    pub fn repeats_only_in_tenant(&self, event_type: &str) -> bool {
-        self.sender.id_rules.iter().any(|rule| {
-            rule.repeats_in_tenant.is_some() && rule.types.iter().any(|known| known == event_type)
-        })
-    }
-
     /// Returns the application that the source's events are forwarded to.
     pub fn forward(&self) -> Option<&Forward> {
         self.forward.as_ref()
@@ -649,13 +639,22 @@ impl Source {
 
         of_effects
             .chain(of_forward)
+            .chain(self.missing_event_id())
             .chain(self.repeated_by_refunds())
             .chain(self.thin_type_risks())
             .chain(self.tenant_risks())
     }
 
+    fn missing_event_id(&self) -> Option<Warning> {
+        let problem = "map.event_id is not set, so an event that is sent twice would be applied \
+            twice; write the path of the event's id, such as map.event_id = \"/id\", or \
+            map.event_id = \"none\" if the sender has no ids";
+        self.lacks_event_id
+            .then(|| Warning::new(WarningCode::MissingEventId, problem))
+    }
+
     /// Warns if a forward sends events with payment attempts to handlers.
-    /// Only a message can have `follow_states`.
+    /// Only a message follows states.
     fn forward_risk(&self, payloads: &Payloads) -> Option<Warning> {
         let is_for_app = self.forward.as_ref().is_some_and(Forward::is_for_app);
         let has_attempts = payloads
@@ -669,8 +668,8 @@ impl Source {
 
         let problem = "forward does not order events by their states, so a `latest` handler can \
             end at a failed payment attempt, although another attempt has paid the order; send the \
-            events as a message with follow_states = true, or act on payments in `each` handlers";
-        Some(Warning::new(WarningCode::HandlersIgnoreStates, problem))
+            events with a message effect";
+        Some(Warning::new(WarningCode::HandlersIgnoreStates, problem).about(FORWARD))
     }
 
     /// Returns the tables that the source's effects write in the order of events.

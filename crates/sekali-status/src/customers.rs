@@ -78,6 +78,12 @@ impl Viewer {
 
     /// Returns a body without its secrets and private values.
     fn shown_body(&self, source: &str, body: &[u8]) -> Bytes {
+        self.searched_body(source, &self.sources.hide_personal(source, body))
+    }
+
+    /// Like [`Self::shown_body`], but keeps the preset's personal fields. A search for a complete
+    /// email address may match them, because that tells its user no address.
+    fn searched_body(&self, source: &str, body: &[u8]) -> Bytes {
         let body = self.sources.hide_secret(source, body);
         without_private(&body, &self.private).into_owned().into()
     }

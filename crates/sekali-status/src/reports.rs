@@ -24,7 +24,6 @@ mod rejected;
 mod replay_preview;
 pub mod replays;
 pub mod results;
-mod row_order;
 
 pub(crate) use alert_conditions::ReadContradicted;
 pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
@@ -54,10 +53,9 @@ pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
 pub use rejected::{FindRejected, ListRejected, RejectedRow};
 pub use replay_preview::ReplayPreview;
 pub use results::{EventResult, ResultKind};
-pub use row_order::row_order_warnings;
 
+pub use environments::GetsLiveEvents;
 pub(crate) use environments::{AllExcluded, FindAllExcluded};
-pub use environments::{GetsLiveEvents, recent_environments};
 pub(crate) use history::CountRepeats;
 pub(crate) use history::CountUnfetched;
 

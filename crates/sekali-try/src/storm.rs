@@ -444,8 +444,8 @@ impl Storm {
             let source = config.sender(self.source.as_deref())?;
             anyhow::ensure!(
                 source.fetch().is_none(),
-                "this source has fetch = true, so Sekali would ask the provider about the storm's \
-                 made-up events; use a copy of the config file without that key"
+                "this source fetches from its provider, which does not know the storm's made-up \
+             events; use a copy of the config file with fetch = false"
             );
 
             let tenant = self.tenant.as_deref();

@@ -227,10 +227,10 @@ impl Tick {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Unusable {
-    /// Answer 400.
+    /// Store it, and answer 400.
     #[default]
     Refuse,
-    /// Accept the delivery, and store it with the reason as an ignored event or a dead letter.
+    /// Store it, and answer as for any other event.
     Store,
 }
 

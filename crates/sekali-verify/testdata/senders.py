@@ -336,7 +336,7 @@ SENDERS = {
     "supabase": (
         standard(decoded("v1,whsec_")),
         '{"metadata":{"uuid":"u1","time":"2025-10-09T08:53:10.123456Z","name":"before-user-created"},"user":{"id":"ff7f"}}',
-        ("msg_1", "before-user-created", "ff7f", "2025-10-09T08:53:10.123456Z"),
+        ("u1", "before-user-created", "ff7f", "2025-10-09T08:53:10.123456Z"),
         {"secret": f"v1,{STANDARD}", "other": f"v1,{OTHERS}"},
     ),
     "workos": (

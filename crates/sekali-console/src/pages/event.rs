@@ -251,7 +251,7 @@ fn variants(
         // Comparing large bodies is slow, and must not block deliveries on this thread.
         tokio::task::block_in_place(|| {
             let [original, other] = [original, other]
-                .map(|body| console.sources.hide_secret(&history.event.source, body));
+                .map(|body| console.sources.hide_personal(&history.event.source, body));
             body::differences(
                 &original,
                 &other,

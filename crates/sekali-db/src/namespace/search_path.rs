@@ -66,7 +66,7 @@ impl SearchPath {
              name wherever they use a hidden table or create a table",
             self.namespace
         );
-        Warning::new(WarningCode::HiddenTable, message)
+        Warning::new(WarningCode::HiddenTable, message).unsure()
     }
 
     /// Sets the path for a session that runs both Sekali's statements and the user's.

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_model::timings::Timeout;
-use sekali_model::warning::{Warning, WarningCode};
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::driver::Driver;
@@ -45,11 +44,7 @@ const STEP: &str = "begin a session";
 
 impl<DB: Driver> NetworkStore<DB> {
     pub(crate) async fn open(url: &str, settings: &StoreSettings) -> Result<Self> {
-        let CheckedConnection {
-            mut db,
-            options,
-            mut warnings,
-        } = reach::<DB>(
+        let CheckedConnection { mut db, options } = reach::<DB>(
             url,
             "read store.url",
             &settings.database,
@@ -57,15 +52,8 @@ impl<DB: Driver> NetworkStore<DB> {
         )
         .await?;
 
-        let mut is_pooled = settings.pooler == Pooler::Transaction;
-        if !is_pooled && DB::is_pooled(&mut db, &options).await.step(STEP)? {
-            is_pooled = true;
-            let message = format!(
-                "store.url {}; set store.pooler = \"transaction\" and store.direct_url",
-                pooler::FOUND
-            );
-            warnings.push(Warning::new(WarningCode::UndeclaredPooler, message));
-        }
+        let is_pooled = settings.pooler == Pooler::Transaction
+            || DB::is_pooled(&mut db, &options).await.step(STEP)?;
 
         let mut admission = SessionSettings {
             lock_wait: ADMISSION_TIMEOUT.get(),
@@ -94,7 +82,7 @@ impl<DB: Driver> NetworkStore<DB> {
             .durability
             .check(&server)
             .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
-        warnings.extend(normal.durability.warnings(&server));
+        let mut warnings = Vec::from_iter(normal.durability.warnings(&server));
 
         let mut settings = settings.clone();
         if settings.postgres_schema.is_none() {
@@ -108,7 +96,7 @@ impl<DB: Driver> NetworkStore<DB> {
         let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));
         let mut version = migrate::version::<DB>(&mut db, namespace).await?;
         if should_run(settings.schema, version)? || is_move {
-            warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
+            Self::migrate(&mut db, &normal, settings).await?;
             location = DB::locate_tables(&mut db, &normal, settings).await?;
             version = migrate::version::<DB>(&mut db, namespace).await?;
         }
@@ -145,7 +133,6 @@ impl<DB: Driver> NetworkStore<DB> {
     }
 
     /// Migrates the schema, over `store.direct_url` if that is set.
-    /// Returns the warnings about that URL.
     ///
     /// A migration cannot run through a transaction pooler, because the migration lock belongs to a
     /// session.
@@ -153,11 +140,11 @@ impl<DB: Driver> NetworkStore<DB> {
         db: &mut DB::Connection,
         session: &SessionSettings,
         settings: &StoreSettings,
-    ) -> Result<Vec<Warning>> {
+    ) -> Result<()> {
         let refuse = |problem: &str| Err(Error::config("store.direct_url", problem));
         let (direct, url) = match &settings.direct {
             None if !session.is_pooled => {
-                return migrate::run::<DB>(db, settings).await.map(|()| Vec::new());
+                return migrate::run::<DB>(db, settings).await;
             }
             None => {
                 return refuse(&format!(
@@ -209,6 +196,6 @@ impl<DB: Driver> NetworkStore<DB> {
                 "the tables that were migrated there are not visible at store.url; both must name one database",
             );
         }
-        Ok(direct.warnings)
+        Ok(())
     }
 }

@@ -156,7 +156,7 @@ impl<DB: Driver> ConnectionPool<DB> {
     }
 
     async fn open_connection(&self) -> Result<OpenConnection<DB>, DbError> {
-        let mut db = connect::<DB>(self.connect.clone(), Vec::new()).await?.db;
+        let mut db = connect::<DB>(self.connect.clone()).await?.db;
         let server = DB::begin_session(&mut db, &self.session).await?;
         if let Err(problem) = self.session.durability.check(&server) {
             return Err(sqlx::Error::Configuration(problem.into()).into());

@@ -47,7 +47,7 @@ async fn second_client_is_pooled(
     options: &PgConnectOptions,
     session_of_first: i64,
 ) -> sqlx::Result<bool> {
-    let mut db = connect::<Postgres>(options.clone(), Vec::new()).await?.db;
+    let mut db = connect::<Postgres>(options.clone()).await?.db;
     let session = Postgres::backend(&mut db).await?;
     let is_pooled = session == session_of_first || changes_session(&mut db, session).await?;
     let _ = db.close().await;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use sekali_model::error::{chain, seconds};
 use sekali_model::timings::Timeout;
-use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -24,7 +23,6 @@ const PLUGIN_NOT_LOADED: u16 = 1524;
 pub(crate) struct CheckedConnection<DB: Driver> {
     pub(crate) db: DB::Connection,
     pub(super) options: DriverOptions<DB>,
-    pub(super) warnings: Vec<Warning>,
 }
 
 /// Connects, and waits for a database that cannot be reached yet for at most `within`.
@@ -36,7 +34,7 @@ pub(crate) async fn reach<DB: Driver>(
     database: &Database,
     within: Duration,
 ) -> Result<CheckedConnection<DB>> {
-    let (url, warnings) = tls::normalize(url, database)
+    let url = tls::normalize(url, database)
         .map_err(|problem| sqlx::Error::Configuration(problem.into()).into())
         .step(parse_step)?;
     let options = DB::read_url(&url)
@@ -48,7 +46,7 @@ pub(crate) async fn reach<DB: Driver>(
     loop {
         let attempt = timeout_at(
             Instant::now() + CONNECT_TIMEOUT.get(),
-            connect::<DB>(options.clone(), warnings.clone()),
+            connect::<DB>(options.clone()),
         );
         let error = match attempt.await {
             Ok(Ok(connected)) => return Ok(connected),
@@ -107,15 +105,10 @@ pub(crate) async fn reach<DB: Driver>(
 /// switched on or off.
 pub(super) async fn connect<DB: Driver>(
     options: DriverOptions<DB>,
-    mut warnings: Vec<Warning>,
 ) -> sqlx::Result<CheckedConnection<DB>> {
     let error = match DB::Connection::connect_with(&options).await {
         Ok(db) => {
-            return Ok(CheckedConnection {
-                db,
-                options,
-                warnings,
-            });
+            return Ok(CheckedConnection { db, options });
         }
         Err(error) => error,
     };
@@ -124,21 +117,7 @@ pub(super) async fn connect<DB: Driver>(
         return Err(error);
     };
     match DB::Connection::connect_with(&fallback).await {
-        Ok(db) => {
-            // One cause of a failed handshake is a certificate in the old X.509 version 1 format.
-            if tls::is_handshake_error(&error) {
-                let message = format!(
-                    "the connection to the database is not encrypted, because TLS failed ({error}); replace the server's \
-                     certificate, or write sslmode=disable"
-                );
-                warnings.push(Warning::new(WarningCode::DatabaseTls, message));
-            }
-            Ok(CheckedConnection {
-                db,
-                options,
-                warnings,
-            })
-        }
+        Ok(db) => Ok(CheckedConnection { db, options }),
         // The server refuses the fallback too.
         // Report the error for the mode that the user preferred.
         Err(second) if tls::is_refusal(&second) => Err(error),

@@ -4,7 +4,6 @@
 //! driver knows one set per database and ignores the rest. This module translates what it can, and
 //! refuses the rest, so that no connection is less protected than its URL says.
 
-use sekali_model::warning::{Warning, WarningCode};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::database::Database;
@@ -77,9 +76,9 @@ impl TlsMode {
 /// The driver cannot be told to forget the public authorities, so `sslrootcert` only adds to them.
 /// With `verify-ca`, any public certificate would then pass. So that parameter means `verify-full`,
 /// unless the URL asks for `verify-ca`.
-pub(crate) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<Warning>), String> {
+pub(crate) fn normalize(url: &str, database: &Database) -> Result<String, String> {
     let Some((address, query)) = url.split_once('?') else {
-        return Ok((url.to_owned(), Vec::new()));
+        return Ok(url.to_owned());
     };
     let strictest = TlsMode::VerifyFull.name(database);
 
@@ -91,9 +90,10 @@ pub(crate) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<W
         let (key, value) = parameter.split_once('=').unwrap_or((parameter, ""));
         match (key, &*value.to_ascii_lowercase()) {
             ("sslmode" | "ssl-mode", _) => written = Some(TlsMode::parse(value, database)?),
-            ("ssl", "true" | "1" | "require") | ("channel_binding", "require") => {
-                needs.push((key, TlsMode::Require));
-            }
+            ("ssl", "true" | "1" | "require") => needs.push((key, TlsMode::Require)),
+            // The driver has no channel binding, but Neon puts it into every URL. A checked
+            // certificate protects against the same attack.
+            ("channel_binding", "require") => needs.push((key, TlsMode::VerifyCa)),
             ("channel_binding", "prefer") => {}
             // libpq's word for the public authorities.
             ("sslrootcert", "system") => needs.push((key, TlsMode::VerifyFull)),
@@ -128,19 +128,7 @@ pub(crate) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<W
         mode => mode,
     };
     parameters.push(format!("sslmode={}", mode.name(database)));
-
-    // The driver has no channel binding, but Neon puts it into every URL. A checked certificate
-    // protects against the same attack.
-    let mut warnings = Vec::new();
-    let wants_binding = needs.iter().any(|(key, _)| *key == "channel_binding");
-    if wants_binding && mode < TlsMode::VerifyCa {
-        let message = format!(
-            "channel_binding in the database URL has no effect, and the server's certificate is \
-             not checked; write sslmode={strictest}"
-        );
-        warnings.push(Warning::new(WarningCode::DatabaseTls, message));
-    }
-    Ok((format!("{address}?{}", parameters.join("&")), warnings))
+    Ok(format!("{address}?{}", parameters.join("&")))
 }
 
 /// Recognises other clients' parameters, such as `useSSL`, `sslaccept` and
@@ -182,7 +170,7 @@ pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
 mod tests {
     use super::*;
 
-    fn read(url: &str) -> Result<(String, Vec<Warning>), String> {
+    fn read(url: &str) -> Result<String, String> {
         normalize(url, &Database::parse(url).unwrap())
     }
 
@@ -206,7 +194,7 @@ mod tests {
                 "postgres://h/a?sslmode=verify-full",
             ),
         ] {
-            assert_eq!(read(url), Ok((normalized.to_owned(), Vec::new())));
+            assert_eq!(read(url), Ok(normalized.to_owned()));
         }
         assert!(
             read("mysql://h/a?sslmode=on")
@@ -230,12 +218,12 @@ mod tests {
             ("postgres://h/a?sslrootcert=system", "verify-full"),
             ("postgres://h/a?ssl=true", "require"),
             ("postgres://h/a?ssl=true&sslmode=verify-full", "verify-full"),
-            ("postgres://h/a?channel_binding=require", "require"),
+            ("postgres://h/a?channel_binding=require", "verify-full"),
             ("mysql://h/a?ssl-ca=a.pem", "verify_identity"),
             ("mysql://h/a?ssl=True", "required"),
             ("mysql://h/a?useSSL=false", "preferred"),
         ] {
-            let (normalized, _) = read(url).unwrap();
+            let normalized = read(url).unwrap();
             assert!(
                 normalized.ends_with(&format!("sslmode={mode}")),
                 "{normalized}"
@@ -269,11 +257,8 @@ mod tests {
     }
 
     #[test]
-    fn channel_binding_is_a_warning_unless_the_certificate_is_checked() {
-        let warnings = |mode| {
-            let url = format!("postgres://h/a?sslmode={mode}&channel_binding=require");
-            read(&url).unwrap().1.len()
-        };
-        assert_eq!([warnings("require"), warnings("verify-full")], [1, 0]);
+    fn channel_binding_is_replaced_by_a_check_of_the_certificate() {
+        let url = read("postgres://h/a?sslmode=require&channel_binding=require");
+        assert_eq!(url.unwrap(), "postgres://h/a?sslmode=verify-full");
     }
 }

@@ -421,7 +421,6 @@ mod tests {
             );
             for text in [format!("with s as (select 1) {merge}"), merge] {
                 let sql = Sql::parse(&text, &[]).unwrap();
-                assert!(sql.is_parsed, "{text}");
                 assert_eq!(sql.has_adding_merge(), expected, "{text}");
             }
         }

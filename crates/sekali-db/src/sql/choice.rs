@@ -314,7 +314,6 @@ mod tests {
     fn described(text: &str) -> String {
         let parameters = ["a", "b", "v"].map(|name| (name.to_owned(), ParameterKind::Text));
         let sql = Sql::parse(text, &parameters).unwrap();
-        assert!(sql.is_parsed, "{text}");
         let mut words = Vec::new();
         for choice in sql.row_choices() {
             words.push(choice.table.clone());

@@ -1,13 +1,14 @@
 //! Checks the statements of an effect against the schema, and collects the warnings about them.
 
-use sekali_model::warning::{Warning, WarningCode};
+use sekali_model::warning::Warning;
 use sqlx::Connection as _;
 
 use super::find::RowFinder;
 use super::state::StateColumn;
-use super::targets::ExpectedValue;
-use super::{TableWriter, loose, risks, swaps, watch};
+use super::targets::{ExpectedValue, is_in_minor_units};
+use super::{TableWriter, risks, swaps, watch};
 use crate::catalogue::describe::read_table;
+use crate::catalogue::hazards;
 use crate::conn::Conn;
 use crate::database::Database;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
@@ -46,6 +47,11 @@ impl Check {
     /// Creates a check. `field` is the configuration key to name in errors.
     pub fn new(field: String, checked: SchemaCheckTarget) -> Self {
         Self { field, checked }
+    }
+
+    /// Returns the configuration key that errors name.
+    pub fn field(&self) -> &str {
+        &self.field
     }
 
     /// Lists the tables whose column types the checked part uses.
@@ -89,11 +95,17 @@ impl Check {
     }
 
     /// Describes what the checked part needs from the schema.
-    /// Digests of this text are stored, so it must not change.
+    /// Digests of this text are stored, so after a change of it, every effect counts as new.
     pub fn needs(&self) -> String {
         let columns = self.any_write().map(|write| {
             let (keys, others) = (&write.columns.keys, &write.columns.others);
-            format!("{}({};{})", write.table(), keys.join(","), others.join(","))
+            let values = write.columns.value_sources.join(",");
+            format!(
+                "{}({};{})={values}",
+                write.table(),
+                keys.join(","),
+                others.join(",")
+            )
         });
         let more = match &self.checked {
             SchemaCheckTarget::Sql(sql) => sql.text(),
@@ -103,7 +115,15 @@ impl Check {
             | SchemaCheckTarget::State(_)
             | SchemaCheckTarget::List(..) => "",
         };
-        columns.unwrap_or_default() + more
+        let units = match &self.checked {
+            SchemaCheckTarget::Write(_, samples) | SchemaCheckTarget::List(_, samples, _) => {
+                samples.iter().filter(|own| is_in_minor_units(own)).count()
+            }
+            SchemaCheckTarget::Sql(_)
+            | SchemaCheckTarget::State(_)
+            | SchemaCheckTarget::Find(_) => 0,
+        };
+        format!("{}{more};{units}", columns.unwrap_or_default())
     }
 
     fn any_write(&self) -> Option<&TableWriter> {
@@ -148,6 +168,15 @@ impl Check {
         }
 
         forget_schema(conn).await.step(Self::STEP)?;
+        let mut written = self.used_tables();
+        written.retain(|table| table.is_written);
+        for table in written {
+            let problem = hazards::lacks_transactions(conn, &table.name).await;
+            if let Some(problem) = problem.step(Self::STEP)? {
+                return Err(Error::config(&self.field, problem));
+            }
+        }
+
         // The risks are read first, because a refused statement aborts the transaction on
         // PostgreSQL.
         let warnings = self.risks(conn).await.step(Self::STEP)?;
@@ -183,7 +212,7 @@ impl Check {
             Err(error) => {
                 let hints = warnings
                     .iter()
-                    .map(|warning| format!("\nwarning: {warning}"))
+                    .map(|warning| format!("\n{warning}"))
                     .collect::<String>();
                 Err(Error::config(
                     &self.field,
@@ -197,12 +226,12 @@ impl Check {
     /// the wrong type.
     async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let write = self.write(conn).await?;
-        let (table, keys) = match (&self.checked, write) {
-            (_, Some((write, _))) => (write.table(), &write.columns.keys[..]),
-            (SchemaCheckTarget::State(column), _) => (column.table(), column.keys()),
+        let table = match (&self.checked, write) {
+            (_, Some((write, _))) => write.table(),
+            (SchemaCheckTarget::State(column), _) => column.table(),
             (SchemaCheckTarget::Find(finder), _) => {
                 return Ok(Vec::from_iter(
-                    risks::row_security(conn, finder.key().table()).await?,
+                    hazards::row_security(conn, finder.key().table()).await?,
                 ));
             }
             (SchemaCheckTarget::Sql(sql), _) => return sql.risks(conn).await,
@@ -211,12 +240,7 @@ impl Check {
             }
         };
 
-        let loose = loose::find(conn, table, keys).await?;
-        let mut warnings: Vec<_> = loose
-            .iter()
-            .map(|key| Warning::new(WarningCode::LooseKey, key.message(conn, table)))
-            .collect();
-        warnings.extend(risks::row_security(conn, table).await?);
+        let mut warnings = Vec::from_iter(hazards::row_security(conn, table).await?);
 
         if let Some((write, samples)) = write {
             if write.kind.inserts() {

@@ -24,7 +24,6 @@ use crate::conn::{
 use crate::convert::Cell;
 use crate::error::{DbError, DbErrorKind};
 use crate::quoting::{equal, list, quoted};
-use crate::value::Value;
 
 /// Up to this many rows get a statement each.
 /// Such a statement is sure to use the index, so it locks no other row.
@@ -126,21 +125,23 @@ async fn delete_together(
     rows: &[ConvertedRow<'_>],
 ) -> Result<(), DbError> {
     let table = quoted(write.table(), '`');
-    let key_condition = equal(&write.columns.keys, '`', " and ");
     let statements = rows.chunks(MYSQL_KEYS_PER_STATEMENT).map(|group| {
-        let conditions: Vec<String> = group
-            .iter()
-            .map(|row| rendered(&key_condition, &write.key_of(row)))
-            .collect();
+        let conditions: Vec<String> = group.iter().map(|row| key_condition(write, row)).collect();
         format!("delete from {table} where {}", conditions.join(" or "))
     });
     run_several(db, statements.collect()).await.map(drop)
+}
+
+fn key_condition(write: &TableWriter, row: &ConvertedRow<'_>) -> String {
+    let (condition, key) = single(write, false).key_condition(row);
+    rendered(&condition, &key)
 }
 
 fn single(write: &TableWriter, uses_guard: bool) -> SingleRow<'_> {
     SingleRow {
         write,
         quote: '`',
+        compares_bytes: true,
         default: |_| "default".to_owned(),
         uses_guard,
     }
@@ -270,7 +271,11 @@ fn upsert_sql(write: &TableWriter, rows: &[&ConvertedRow<'_>], uses_guard: bool)
     let mut may_update: Vec<String> = columns
         .keys
         .iter()
-        .map(|name| format!("{} <=> {}", old(name), new(name)))
+        .map(|name| {
+            // This is the rule of `SingleRow::key_condition`.
+            let (old, new) = (old(name), new(name));
+            format!("{old} <=> {new} and (cast({old} as binary) <=> cast({new} as binary) or locate('@', cast({new} as binary)) > 0)")
+        })
         .collect();
     if let Some(version) = columns.version.as_ref().filter(|_| uses_guard) {
         // The version is assigned last, so the other assignments still see its old value.
@@ -345,25 +350,19 @@ pub(super) async fn find(
     rows: &[&ConvertedRow<'_>],
 ) -> Result<Vec<Option<Cell>>, DbError> {
     let taken = take.map_or("null".to_owned(), |name| quoted(name, '`'));
-    let select = format!(
-        "select cast(? as signed), cast({taken} as char) from {} where {}",
-        quoted(write.table(), '`'),
-        equal(&write.columns.keys, '`', " and ")
-    );
-    let select = if locks {
-        format!("({select} for update)")
-    } else {
-        select
+    let table = quoted(write.table(), '`');
+    let query = |(index, row): (usize, &&ConvertedRow<'_>)| {
+        let select = format!(
+            "select cast({index} as signed), cast({taken} as char) from {table} where {}",
+            key_condition(write, row)
+        );
+        if locks {
+            format!("({select} for update)")
+        } else {
+            select
+        }
     };
-    let queries: Vec<String> = (0..)
-        .zip(rows)
-        .map(|(index, row)| {
-            rendered(
-                &select,
-                &[vec![Value::Int(index)], write.key_of(row)].concat(),
-            )
-        })
-        .collect();
+    let queries: Vec<String> = rows.iter().enumerate().map(query).collect();
 
     let mut found = vec![None; rows.len()];
     for group in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {

@@ -11,37 +11,6 @@ use crate::conn::dialect::{quote, vendor};
 use crate::convert::ColumnType;
 use crate::error::DbError;
 use crate::quoting::{list, quoted};
-use crate::value::Value;
-
-/// Selects the role's name if row-level security applies to the role, and no policy gives it access
-/// to every row.
-const HIDDEN_FROM: &str = "select quote_ident(current_user) from pg_class c \
-    where c.oid = to_regclass(?) and row_security_active(c.oid) and ( \
-    select bool_and(p.polpermissive) and bool_or(p.polcmd = '*' and pg_get_expr(p.polqual, c.oid) = 'true' \
-    and coalesce(pg_get_expr(p.polwithcheck, c.oid), 'true') = 'true') from pg_policy p where p.polrelid = c.oid \
-    and exists (select from unnest(p.polroles) r where r = 0 or pg_has_role(r, 'usage'))) is not true";
-
-/// Warns if PostgreSQL's row-level security may hide rows of a table from the role.
-pub(super) async fn row_security(
-    conn: &mut Conn<'_>,
-    table: &str,
-) -> Result<Option<Warning>, DbError> {
-    if !matches!(conn, Conn::Postgres { .. }) {
-        return Ok(None);
-    }
-    let name = quoted(table, '"');
-    let role = conn
-        .query_value::<String>(HIDDEN_FROM, &[Value::Text(&name)])
-        .await?;
-    Ok(role.map(|role| {
-        let message = format!(
-            "row-level security may hide rows of {table} from the role {role}, so that writes \
-             fail and deletes do nothing; \
-             run: create policy sekali on {name} to {role} using (true) with check (true);"
-        );
-        Warning::new(WarningCode::RowSecurity, message)
-    }))
-}
 
 /// Warns if the table has no unique index on an upsert's key, or has required columns that the
 /// upsert does not fill.

@@ -19,6 +19,8 @@ pub(super) struct SingleRow<'w> {
     /// Turns a default from the catalogue into the expression that assigns it.
     pub(super) default: fn(&str) -> String,
     pub(super) uses_guard: bool,
+    /// Whether text keys are also compared byte by byte.
+    pub(super) compares_bytes: bool,
 }
 
 impl SingleRow<'_> {
@@ -30,8 +32,9 @@ impl SingleRow<'_> {
             WriteKind::Delete => (format!("delete from {table}"), Vec::new()),
             WriteKind::Upsert | WriteKind::Update => self.update(row)?,
         };
-        sql.extend([" where ", &equal(&columns.keys, self.quote, " and ")]);
-        values.extend(self.write.key_of(row));
+        let (condition, key) = self.key_condition(row);
+        sql.extend([" where ", &condition]);
+        values.extend(key);
         if let Some(version) = columns.version.as_ref().filter(|_| self.uses_guard) {
             let _ = write!(
                 sql,
@@ -70,11 +73,38 @@ impl SingleRow<'_> {
 
     /// Builds the query that checks whether the row exists.
     pub(super) fn find<'r>(self, row: &'r ConvertedRow<'_>) -> BoundStatement<'r> {
-        let keys = equal(&self.write.columns.keys, self.quote, " and ");
+        let (condition, key) = self.key_condition(row);
         (
-            format!("select 1 from {} where {keys}", self.table()),
-            self.write.key_of(row),
+            format!("select 1 from {} where {condition}", self.table()),
+            key,
         )
+    }
+
+    /// Builds the condition that finds the row.
+    ///
+    /// MySQL's default collations ignore letter case, accents and trailing spaces, so the id `aB`
+    /// would find the row of `Ab`. The first comparison uses the index, and a second one compares
+    /// the bytes. An email address is left to the collation, because people type it in either case.
+    pub(super) fn key_condition<'r>(self, row: &'r ConvertedRow<'_>) -> BoundStatement<'r> {
+        let keys = &self.write.columns.keys;
+        let mut condition = equal(keys, self.quote, " and ");
+        let mut values = self.write.key_of(row);
+
+        for (index, name) in keys.iter().enumerate() {
+            let is_address = row
+                .cell(index)
+                .to_text()
+                .is_some_and(|text| text.contains('@'));
+            if self.compares_bytes && row.is_text(index) && !is_address {
+                let _ = write!(
+                    condition,
+                    " and cast(convert({} using utf8mb4) as binary) = cast(? as binary)",
+                    quoted(name, self.quote)
+                );
+                values.push(row.cell(index).as_value());
+            }
+        }
+        (condition, values)
     }
 
     /// Builds the statement that inserts the row. Returns `None` if the row must not be inserted.

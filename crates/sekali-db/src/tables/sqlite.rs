@@ -48,6 +48,7 @@ impl SqliteWrites {
         let single = SingleRow {
             write,
             quote: '"',
+            compares_bytes: false,
             default: expression,
             uses_guard,
         };

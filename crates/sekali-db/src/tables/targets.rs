@@ -321,6 +321,14 @@ impl<'c> ConvertedRow<'c> {
         self.cells().map(Cell::as_value)
     }
 
+    /// Returns whether a column holds text.
+    pub(super) fn is_text(&self, column: usize) -> bool {
+        matches!(
+            self.targets.columns[column].column_type,
+            ColumnType::Text { .. }
+        )
+    }
+
     /// Returns a column's default, as SQL.
     pub(super) fn default(&self, column: usize) -> &str {
         self.targets.columns[column]

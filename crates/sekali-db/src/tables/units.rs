@@ -1,9 +1,6 @@
 //! Finds the columns with decimals that get an amount in minor units, such as cents.
 //!
-//! The database accepts such a write, so no event fails. A migration can cause it at any time, and
-//! it is therefore checked again after writes.
-
-use std::sync::atomic::Ordering;
+//! The database accepts such a write, so no event fails.
 
 use super::TableWriter;
 use super::check::{Check, SchemaCheckTarget};
@@ -16,34 +13,23 @@ use crate::transaction::Transaction;
 /// Checks the columns of a write that get amounts in minor units. It reads only the catalogue.
 #[derive(Clone, Debug)]
 pub struct UnitCheck {
-    /// The forms of the write. All have the same columns.
-    writes: Vec<TableWriter>,
+    write: TableWriter,
     samples: Vec<Vec<ExpectedValue>>,
 }
 
 impl Check {
     /// Returns the check of its units, if it is about a write with an amount in minor units.
     pub fn of_units(self) -> Option<UnitCheck> {
-        let (writes, samples) = match self.checked {
-            SchemaCheckTarget::Write(write, samples) => (vec![*write], samples),
-            SchemaCheckTarget::List(writes, samples, _) => (Vec::from(*writes), samples),
+        let (write, samples) = match self.checked {
+            SchemaCheckTarget::Write(write, samples) => (*write, samples),
+            // All forms of a list's write have the same columns.
+            SchemaCheckTarget::List(writes, samples, _) => (writes[0].clone(), samples),
             SchemaCheckTarget::Sql(_)
             | SchemaCheckTarget::State(_)
             | SchemaCheckTarget::Find(_) => return None,
         };
         let has_amount = samples.iter().any(|own| is_in_minor_units(own));
-        has_amount.then_some(UnitCheck { writes, samples })
-    }
-}
-
-impl UnitCheck {
-    /// Returns whether this process has run the write since the last call.
-    pub fn take_written(&self) -> bool {
-        let forms = self.writes.iter();
-        forms
-            .filter(|write| write.has_run.swap(false, Ordering::Relaxed))
-            .count()
-            > 0
+        has_amount.then_some(UnitCheck { write, samples })
     }
 }
 
@@ -52,7 +38,7 @@ impl Transaction for UnitCheck {
     const STEP: &'static str = "check the units of amounts";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<WrongUnit>> {
-        self.writes[0]
+        self.write
             .wrong_units(conn, &self.samples)
             .await
             .step(Self::STEP)

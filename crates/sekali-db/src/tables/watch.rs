@@ -19,11 +19,15 @@ use crate::quoting::quoted;
 
 /// Selects the signature of each table.
 /// Any change to a column writes a new version of its row in `pg_attribute`, with a new `xmin`.
+/// The same goes for policies, which count if row-level security applies to the role.
 ///
 /// The inner `select` hides from the planner how short the list of tables is. Otherwise the server
 /// would plan the query again each time, which takes five times as long as running it.
 const POSTGRES: &str = "select (select string_agg(a.attrelid || '.' || a.xmin, ',' order by a.attnum) from pg_attribute a \
     where a.attrelid = to_regclass(t.name) and a.attnum > 0) \
+    || case when row_security_active(to_regclass(t.name)) then \
+    (select '/' || coalesce(string_agg(p.xmin::text, ',' order by p.oid), '') from pg_policy p where p.polrelid = to_regclass(t.name)) \
+    else '' end \
     from unnest(string_to_array((select ?::text), ' ')) with ordinality t (name, place) order by t.place";
 
 /// The last known signatures of tables.
@@ -164,8 +168,8 @@ pub(super) async fn reload_sqlite_schema(conn: &mut Conn<'_>) -> Result<(), DbEr
         .map(drop)
 }
 
-/// Returns a table's definition as its signature.
-/// The table's options are left out, because they include the next `auto_increment`.
+/// Returns a table's definition as its signature. Of the table's options, only the first is kept,
+/// which is its engine. The others include the next `auto_increment`.
 async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<String>, DbError> {
     match conn
         .text_rows(&format!("show create table {}", quoted(table, '`')))
@@ -174,9 +178,11 @@ async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<Stri
         Ok(shown) => {
             let definition = shown.rows.first().and_then(|row| row.get(1)?.as_deref());
             Ok(definition.map(|sql| {
-                sql.rsplit_once("\n)")
-                    .map_or(sql, |(columns, _)| columns)
-                    .to_owned()
+                let (columns, options) = sql.rsplit_once("\n)").unwrap_or((sql, ""));
+                format!(
+                    "{columns}{}",
+                    options.split_whitespace().next().unwrap_or_default()
+                )
             }))
         }
         // A role with privileges only on single columns may not show the table, but may still list

@@ -450,10 +450,17 @@ fn map_event(
     let event_id = choose_event_id(mapping, &rules, &reader, &raw)?;
 
     let (mut fields, verdict) = map_fields(source, reader, &rules, &raw, arrival);
-    let AdmissionVerdict { state, fault } = verdict.map_err(|reason| Refusal {
-        reason,
-        event_id: Some(event_id.clone()),
-    })?;
+    let AdmissionVerdict {
+        state,
+        fault,
+        refusal,
+    } = verdict;
+    let former_places = rules.places(|rule| &rule.former_event_id, &[]);
+    let former_id = reader
+        .id(former_places)
+        .ok()
+        .flatten()
+        .filter(|id| *id != event_id);
 
     // The request of a synchronous source applies a due event itself, so the event is stored with a
     // lease.
@@ -515,6 +522,8 @@ fn map_event(
         body: Bytes::clone(raw.body),
         traceparent: traceparent(arrival.headers),
         initial_state,
+        refusal,
+        former_id,
         problem: fault.map(|fault| mapping.explain(fault, &rules)),
         detail: None,
     };
@@ -566,16 +575,16 @@ fn map_fields<'l>(
     rules: &MatchedRules<'_>,
     raw: &EventBytes<'_>,
     arrival: Arrival<'_>,
-) -> (MappedFields<'l>, Result<AdmissionVerdict, Reason>) {
+) -> (MappedFields<'l>, AdmissionVerdict) {
     let mapping = &source.mapping;
     let fields = find_fields(source, reader, rules, raw, arrival);
     if raw.is_notice {
-        return (fields, Ok(AdmissionVerdict::DUE));
+        return (fields, AdmissionVerdict::DUE);
     }
 
     // The usual event has everything that the mapping promises.
     if let Some(verdict) = verdict_if_complete(source, &fields, arrival.now_ms) {
-        return (fields, Ok(verdict));
+        return (fields, verdict);
     }
 
     // A source stays with its revision of the preset, because later revisions change the keys of
@@ -589,7 +598,7 @@ fn map_fields<'l>(
                 ..find_fields(source, reader, &later_rules, raw, arrival)
             };
             if let Some(verdict) = verdict_if_complete(source, &later_fields, arrival.now_ms) {
-                return (later_fields, Ok(verdict));
+                return (later_fields, verdict);
             }
         }
     }
@@ -597,7 +606,7 @@ fn map_fields<'l>(
     // An event of an environment that the source excludes runs nothing, so it needs no fields.
     let context = raw.stored.and_then(|stored| stored.context.as_deref());
     if source.excluded_environment(&reader, context).is_some() {
-        return (fields, Ok(AdmissionVerdict::DUE));
+        return (fields, AdmissionVerdict::DUE);
     }
 
     // The event is incomplete. It is still usable if the effects that match it do not need what it
@@ -646,9 +655,9 @@ fn verdict_if_complete(
     now_ms: i64,
 ) -> Option<AdmissionVerdict> {
     let required = RequiredFields::of_mapping(source, fields);
-    decide_initial_state(source, fields, required, now_ms)
-        .ok()
-        .filter(|verdict| verdict.fault.is_none())
+    let verdict = decide_initial_state(source, fields, required, now_ms);
+    let is_usable = verdict.fault.is_none() && verdict.refusal.is_none();
+    is_usable.then_some(verdict)
 }
 
 /// Returns an event's id. That is the id which the mapping reads, except for objects and for events

@@ -161,7 +161,7 @@ impl MatchedEvent {
             entity_id: event.entity_id.clone(),
             topic: None,
             headers: headers::read(&event.headers),
-            body,
+            body: self.source.masked(body),
             is_stale: false,
             attempt: event.attempt,
             received_at: event.received_at,

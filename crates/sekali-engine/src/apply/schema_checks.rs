@@ -3,9 +3,11 @@
 //!
 //! # When effects are checked
 //!
-//! Each effect is checked against its table when the engine starts, and again after one of its
-//! events has failed. If the database refuses an effect at the start, and has never accepted it,
-//! the start fails, because that is probably a typo.
+//! Each effect is checked against its table when the engine starts, before its first event after
+//! the table has changed, and after one of its events has failed. A check *refuses* an effect if
+//! the database refuses a statement, or if it finds an error that `check.accept` does not lift. If
+//! that happens at the start, to an effect that has never passed, the start fails, because the
+//! mistake is probably in the file.
 //!
 //! # Held events
 //!
@@ -44,8 +46,8 @@ use sekali_db::{
 };
 use sekali_model::error::chain;
 use sekali_model::reason::Reason;
-use sekali_model::warning::{Warning, WarningCode, WarningCommand};
-use sekali_sources::{Effect, Source, Sources};
+use sekali_model::warning::{Accepted, SearchInput, Warning, WarningCode};
+use sekali_sources::{FindTableRisks, Source, Sources};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
@@ -61,14 +63,6 @@ use locked_rows::LockedRows;
 /// failing.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// A flaw is one of these warnings.
-/// They predict that events will fail, although the database accepts the effect's statements.
-const FLAWS: [WarningCode; 3] = [
-    WarningCode::UnfilledColumn,
-    WarningCode::NoUniqueKey,
-    WarningCode::TypeMismatch,
-];
-
 /// Whether an effect can write its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum SchemaStatus {
@@ -78,7 +72,7 @@ enum SchemaStatus {
     Matches,
     /// The effect has a flaw, and once had none. Its events are tried, and held if they fail.
     Flawed(String),
-    /// The database refuses one of the effect's statements. Its events are held without a try.
+    /// The check has refused the effect. Its events are held without a try.
     Refused(String),
     /// Another session has locked one of the effect's tables. Its events are held without a try.
     Locked(ForeignLock),
@@ -97,6 +91,8 @@ struct LastSchemaCheck {
     /// When the check began, and the [revision](TableWatch::revision) of the tables at that time.
     /// `None` for the check at the start.
     began: Option<(Instant, u64)>,
+    /// How many [changes](TableWatch::changes) of tables were known when the check began.
+    changes: u64,
 }
 
 /// One effect's checks, and their last result.
@@ -104,6 +100,8 @@ struct EffectChecks {
     source: Arc<str>,
     name: String,
     checks: Vec<Check>,
+    risks: Option<FindTableRisks>,
+    accepted: Arc<Accepted>,
     /// The tables whose column types the effect uses.
     typed_tables: Vec<String>,
     /// The tables whose locks the effect would wait for.
@@ -111,7 +109,9 @@ struct EffectChecks {
     /// A hash of what the effect needs from its tables.
     /// It recognises the effect after a restart or a reload.
     digest: String,
-    /// Whether an engine's start, this one or an earlier one, has found the effect without a flaw.
+    /// Whether the effect has passed at an engine's start, this one or an earlier one.
+    is_in_use: AtomicBool,
+    /// Whether such a start has found the effect without a flaw.
     was_flawless: AtomicBool,
     /// Whether events were held for the effect since they were last woken.
     has_held: AtomicBool,
@@ -119,13 +119,30 @@ struct EffectChecks {
 }
 
 impl EffectChecks {
-    fn new(store: &Store, source: &Source, effect: &Effect) -> Self {
+    fn new(
+        store: &Store,
+        sources: &Sources,
+        source: &Arc<Source>,
+        index: usize,
+        accepted: &Arc<Accepted>,
+    ) -> Self {
+        let effect = &source.effects[index];
         let checks: Vec<Check> = source
             .checks_by_effect()
             .filter(|(owner, _)| std::ptr::eq(*owner, effect))
             .map(|(_, check)| check)
             .collect();
-        let needs = Vec::from_iter(checks.iter().map(Check::needs)).join("\0");
+
+        // An effect that no longer accepts an error is a new one, so that its file is refused.
+        let accepted_codes = WarningCode::ALL.iter().filter(|code| {
+            code.spec().needs == SearchInput::Database
+                && accepted.accepts_code(**code, Some(effect.name()))
+        });
+        let needs = checks
+            .iter()
+            .map(Check::needs)
+            .chain(accepted_codes.map(ToString::to_string));
+        let needs = Vec::from_iter(needs).join("\0");
 
         Self {
             source: source.id.clone(),
@@ -136,6 +153,9 @@ impl EffectChecks {
                 .collect(),
             used_tables: checks.iter().flat_map(Check::used_tables).collect(),
             checks,
+            risks: FindTableRisks::of(sources, source, index),
+            accepted: accepted.clone(),
+            is_in_use: AtomicBool::new(false),
             digest: hex::encode(&Sha256::digest(needs)[..16]),
             was_flawless: AtomicBool::new(false),
             has_held: AtomicBool::new(false),
@@ -144,7 +164,7 @@ impl EffectChecks {
     }
 
     /// Checks the effect, unless that would wait for a lock.
-    /// Fails with [`Error::Config`] if the database refuses a statement.
+    /// Fails with [`Error::Config`] if it refuses the effect.
     async fn check(&self, store: &Store, locks: &TableLocks) -> Result<SchemaCheckResult> {
         if self.checks.is_empty() {
             return Ok(Ok(Vec::new()));
@@ -158,11 +178,41 @@ impl EffectChecks {
 
         let checks = CheckAll::new(store.database(), None, self.checks.clone());
         let checked = store.write_unless_locked(checks.with_codes()).await?;
-        Ok(checked.map(|warnings| warnings.concat()))
+        let mut warnings = match checked {
+            Ok(warnings) => warnings.concat(),
+            Err(lock) => return Ok(Err(lock)),
+        };
+        warnings.extend(self.find_risks(store).await?);
+
+        let warnings = Vec::from_iter(
+            warnings
+                .into_iter()
+                .map(|warning| warning.about(&self.name)),
+        );
+        match self.accepted.enforce(warnings.clone()) {
+            Ok(_) => Ok(Ok(warnings)),
+            Err(errors) => Err(Error::config(self.checks[0].field(), errors)),
+        }
+    }
+
+    async fn find_risks(&self, store: &Store) -> Result<Vec<Warning>> {
+        let Some(risks) = &self.risks else {
+            return Ok(Vec::new());
+        };
+        let is_in_use = self.is_in_use.load(Ordering::Relaxed);
+        store.read(risks.clone().in_use(is_in_use)).await
+    }
+
+    /// Notes what earlier starts have found.
+    fn recall(&self, passed_before: &HashSet<CheckedEffect>) {
+        let was_flawless = passed_before.contains(&self.as_checked(true));
+        let is_in_use = was_flawless || passed_before.contains(&self.as_checked(false));
+        self.was_flawless.store(was_flawless, Ordering::Relaxed);
+        self.is_in_use.store(is_in_use, Ordering::Relaxed);
     }
 
     /// Turns the result of a check into a status.
-    /// Any error other than a refused statement is passed on.
+    /// Any error other than a refusal is passed on.
     fn classify(&self, checked: Result<SchemaCheckResult>) -> Result<SchemaStatus> {
         let explain = |problem: &str| {
             let cause = problem.lines().next().unwrap_or_default();
@@ -251,16 +301,37 @@ async fn read_locks(
 
 /// Returns a lock on a table that one of the sources' effects uses, if there is one.
 pub async fn find_table_lock(store: &Store, sources: &Sources) -> Result<Option<ForeignLock>> {
-    let effects = Vec::from_iter(all_effects(store, sources));
+    let effects = Vec::from_iter(all_effects(store, sources, &Arc::default()));
     let locks = read_locks(store, &Vec::from_iter(&effects)).await?;
     Ok(locks.into_iter().next().map(|(_, lock)| lock))
 }
 
-/// Returns the first warning that is one of the [`FLAWS`].
+/// Runs the searches of [`FindTableRisks`] for all effects, as an engine's start would.
+///
+/// A search that fails is left out, since a migration or the setup SQL may still create its table.
+pub async fn find_table_risks(
+    store: &Store,
+    sources: &Sources,
+    accepted: &Accepted,
+) -> Vec<Warning> {
+    let passed_before = store.read(ReadCheckedEffects).await.unwrap_or_default();
+    let effects = Vec::from_iter(all_effects(store, sources, &Arc::new(accepted.clone())));
+
+    let mut warnings = Vec::new();
+    for effect in effects {
+        effect.recall(&passed_before);
+        for risk in effect.find_risks(store).await.unwrap_or_default() {
+            warnings.push(risk.of_source(&effect.source));
+        }
+    }
+    warnings
+}
+
+/// Returns the first flaw, which is a warning that predicts that events will fail.
 fn flaw(warnings: &[Warning]) -> Option<&Warning> {
     warnings
         .iter()
-        .find(|warning| FLAWS.contains(&warning.code))
+        .find(|warning| warning.code == WarningCode::UnfilledColumn)
 }
 
 /// The schema checks of all effects of an engine.
@@ -270,7 +341,7 @@ pub(crate) struct SchemaChecks {
     /// Each source's effects, in their order.
     effects: HashMap<Arc<str>, Vec<EffectChecks>>,
     /// Notices altered tables, whose cached column types are out of date.
-    pub(crate) tables: TableWatch,
+    pub(crate) tables: Arc<TableWatch>,
     /// The recent waits for locks that no check can show.
     pub(crate) rows: LockedRows,
     /// Wakes the background task when it gets an effect to watch.
@@ -280,46 +351,57 @@ pub(crate) struct SchemaChecks {
 impl SchemaChecks {
     /// Checks all effects when an engine starts.
     ///
-    /// Fails if the database refuses an effect, unless it has accepted that effect before. A typo
-    /// must stop a rollout, and a migration must not. An effect whose table is locked is checked
-    /// once the lock is released.
-    pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
+    /// Fails if the check refuses an effect, unless that effect has passed before. A typo must stop
+    /// a rollout, and a migration must not. An effect whose table is locked is checked once the
+    /// lock is released.
+    pub(crate) async fn check(
+        store: &Store,
+        sources: &Sources,
+        accepted: &Accepted,
+    ) -> Result<Self> {
         let accepted_before = store.read(ReadCheckedEffects).await?;
-        let all = Vec::from_iter(all_effects(store, sources));
+        let all = Vec::from_iter(all_effects(store, sources, &Arc::new(accepted.clone())));
         let locks = read_locks(store, &Vec::from_iter(&all)).await?;
+
+        // The tables' signatures are read before the checks, so that no later change is missed.
+        let tables = Arc::<TableWatch>::default();
+        let names = Vec::from_iter(all.iter().flat_map(|effect| effect.typed_tables.clone()));
+        if locks.is_empty() && !names.is_empty() {
+            store
+                .read(RefreshTables {
+                    watch: tables.clone(),
+                    tables: names,
+                })
+                .await?;
+        }
 
         let mut effects = HashMap::<_, Vec<_>>::new();
         let mut accepted_now = HashSet::new();
         for effect in all {
-            let was_flawless = accepted_before.contains(&effect.as_checked(true));
-            effect.was_flawless.store(was_flawless, Ordering::Relaxed);
+            effect.recall(&accepted_before);
 
             let checked = effect.check(store, &locks).await;
             match &checked {
                 Ok(Err(_lock)) => {}
                 Ok(Ok(warnings)) => {
-                    for warning in WarningCommand::Serve.select(warnings) {
+                    for warning in warnings.iter().filter(|warning| !accepted.accepts(warning)) {
                         tracing::warn!(target: "sekali::engine", event = "effect.warning", "{warning}");
                     }
+                    effect.is_in_use.store(true, Ordering::Relaxed);
                     let is_flawless = flaw(warnings).is_none();
                     effect.was_flawless.fetch_or(is_flawless, Ordering::Relaxed);
                     if !effect.checks.is_empty() {
                         accepted_now.insert(effect.as_checked(is_flawless));
                     }
                 }
-                Err(_) => {
-                    let was_accepted =
-                        was_flawless || accepted_before.contains(&effect.as_checked(false));
-                    if !was_accepted {
-                        return checked.map(|_| Self::default());
-                    }
-                }
+                Err(_) if effect.is_in_use.load(Ordering::Relaxed) => {}
+                Err(_) => return checked.map(|_| Self::default()),
             }
 
             let status = effect.classify(checked)?;
             effect.record(LastSchemaCheck {
                 status,
-                began: None,
+                ..LastSchemaCheck::default()
             });
             effects
                 .entry(effect.source.clone())
@@ -335,28 +417,31 @@ impl SchemaChecks {
 
         Ok(Self {
             effects,
+            tables,
             ..Self::default()
         })
     }
 
     /// Checks the new effects of a configuration that is to replace the running one. Fails if the
-    /// database refuses one of them, or its table is locked. A reload must not stop events that are
+    /// check refuses one of them, or its table is locked. A reload must not stop events that are
     /// being applied.
     ///
-    /// An effect that `running` has too is not checked.
+    /// An effect that is running too is not checked.
     pub(crate) async fn check_replacement(
+        &self,
         store: &Store,
         next: &Sources,
-        running: &Sources,
+        accepted: &Accepted,
     ) -> Result<()> {
-        let running: HashSet<String> = all_effects(store, running)
-            .map(|effect| effect.digest)
-            .collect();
-        let new = all_effects(store, next).filter(|effect| !running.contains(&effect.digest));
-        let new = Vec::from_iter(new);
+        let passed_before = store.read(ReadCheckedEffects).await?;
+        let running = self.effects.values().flatten();
+        let running: HashSet<&str> = running.map(|effect| &*effect.digest).collect();
+        let mut new = Vec::from_iter(all_effects(store, next, &Arc::new(accepted.clone())));
+        new.retain(|effect| !running.contains(&*effect.digest));
 
         let locks = read_locks(store, &Vec::from_iter(&new)).await?;
         for effect in &new {
+            effect.recall(&passed_before);
             if let Err(lock) = effect.check(store, &locks).await? {
                 let problem = format!("{} cannot be checked, because {lock}", effect.name);
                 return Err(Error::Conflict { problem });
@@ -398,6 +483,35 @@ impl SchemaChecks {
         Some(self.hold_for_row(lock))
     }
 
+    /// Returns whether these events must not be tried yet, because a table has changed since their
+    /// effects were checked, or because a check has refused one.
+    pub(crate) fn is_unchecked(&self, events: &[MatchedEvent]) -> bool {
+        let changes = self.tables.changes();
+        self.of_events(events).into_iter().any(|effect| {
+            let last = effect.last_check();
+            last.changes != changes || matches!(last.status, SchemaStatus::Refused(_))
+        })
+    }
+
+    /// Checks the effects of these events again, if a table has changed since their last check.
+    pub(crate) async fn after_change(&self, store: &Store, events: &[MatchedEvent]) -> Result<()> {
+        let changes = self.tables.changes();
+        let mut effects = self.of_events(events);
+        effects.retain(|effect| effect.last_check().changes != changes);
+        self.recheck(store, &effects).await
+    }
+
+    /// Lists the checks of the effects that any of these events has plans for, each once.
+    fn of_events<'f>(&'f self, events: &'f [MatchedEvent]) -> Vec<&'f EffectChecks> {
+        let mut effects: Vec<&EffectChecks> = Vec::new();
+        for effect in events.iter().flat_map(|matched| self.of_event(matched)) {
+            if !effects.iter().any(|known| std::ptr::eq(*known, effect)) {
+                effects.push(effect);
+            }
+        }
+        effects
+    }
+
     /// Checks the effects of events again after their transaction has waited for a lock.
     /// It does nothing unless a table was locked.
     pub(crate) async fn after_lock(
@@ -409,14 +523,7 @@ impl SchemaChecks {
         if lock.scope != LockScope::Table {
             return Ok(());
         }
-
-        let mut effects: Vec<&EffectChecks> = Vec::new();
-        for effect in events.iter().flat_map(|matched| self.of_event(matched)) {
-            if !effects.iter().any(|known| std::ptr::eq(*known, effect)) {
-                effects.push(effect);
-            }
-        }
-        self.recheck(store, &effects).await
+        self.recheck(store, &self.of_events(events)).await
     }
 
     /// Records that an event, alone in its transaction, has waited for a lock that no check of its
@@ -524,10 +631,15 @@ impl SchemaChecks {
     /// Checks effects again, and wakes the background task if it has to watch one of them.
     async fn recheck(&self, store: &Store, effects: &[&EffectChecks]) -> Result<()> {
         let began = Some((Instant::now(), self.tables.revision()));
+        let changes = self.tables.changes();
         let locks = read_locks(store, effects).await?;
         for effect in effects {
             let status = effect.classify(effect.check(store, &locks).await)?;
-            effect.record(LastSchemaCheck { status, began });
+            effect.record(LastSchemaCheck {
+                status,
+                began,
+                changes,
+            });
             if effect.is_watched() {
                 self.has_work.notify_one();
             }
@@ -603,12 +715,14 @@ impl SchemaChecks {
 }
 
 /// Builds the checks of each effect of each source. It runs none of them.
-fn all_effects(store: &Store, sources: &Sources) -> impl Iterator<Item = EffectChecks> + Send {
+fn all_effects(
+    store: &Store,
+    sources: &Sources,
+    accepted: &Arc<Accepted>,
+) -> impl Iterator<Item = EffectChecks> + Send {
     sources.iter().flat_map(move |source| {
-        source
-            .effects
-            .iter()
-            .map(move |effect| EffectChecks::new(store, source, effect))
+        let indexes = 0..source.effects.len();
+        indexes.map(move |index| EffectChecks::new(store, sources, source, index, accepted))
     })
 }
 
@@ -644,9 +758,9 @@ impl HoldDecision<'_> {
     }
 }
 
-/// The transaction that looks for changes in some tables, after an apply transaction has failed.
+/// The transaction that looks for changes in some tables.
 pub(crate) struct RefreshTables {
-    pub(crate) schema_checks: Arc<SchemaChecks>,
+    pub(crate) watch: Arc<TableWatch>,
     pub(crate) tables: Vec<String>,
 }
 
@@ -656,10 +770,6 @@ impl Transaction for RefreshTables {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let tables = self.tables.iter().map(String::as_str).collect();
-        self.schema_checks
-            .tables
-            .refresh(conn, &tables)
-            .await
-            .step(Self::STEP)
+        self.watch.refresh(conn, &tables).await.step(Self::STEP)
     }
 }

@@ -22,8 +22,11 @@ pub(super) fn redacted_error(
 ) -> String {
     let private = match (&message.body, sources.get(&message.source)) {
         (Some(body), Some(source)) if !message.is_transformed => source.private_values(body),
-        // The paths of hidden values do not apply to a transformed body.
-        (Some(_), Some(source)) => Private::of(b"", &source.hidden_paths()),
+        // The paths of hidden values do not apply to a transformed body, so all of its values
+        // count.
+        (Some(body), Some(source)) if !source.hidden_paths().is_empty() => {
+            Private::of(body, &Vec::from_iter("".parse()))
+        }
         _ => Private::default(),
     };
     storable(&private.left_out_of(&failure.message))

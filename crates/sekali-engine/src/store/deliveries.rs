@@ -7,7 +7,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::{Delivery, Receipt, Rejected};
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Outcome, Reason};
 
 static DELIVERIES: Insert = Insert::new(
     "webhook_deliveries",
@@ -33,9 +33,16 @@ pub(super) fn record<'d>(
     let mut rows = ValueRows::with_capacity(10, admitted.len());
     for (delivery, receipt) in admitted {
         let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
+        // An unusable event is stored, although its sender may be told that it is malformed.
+        let is_refused = delivery.event.refusal.is_some() && receipt.outcome != Outcome::Timestamp;
+        let answered = if is_refused {
+            Outcome::Malformed
+        } else {
+            receipt.outcome
+        };
         let status = match &receipt.stored {
             Some(stored_answer) => stored_answer.status,
-            None => delivery.source.answers.status(receipt.outcome),
+            None => delivery.source.answers.status(answered),
         };
         let signature_valid = if delivery.event.is_signed {
             Some(1_i64)
@@ -64,7 +71,7 @@ pub(crate) struct WriteRejected {
     /// Rejections within the limit, which get a row each.
     pub(crate) rows: Vec<Rejected>,
     /// Rejections beyond the limit, as `(minute, source, outcome, count)`.
-    pub(crate) counted: Vec<(i64, std::sync::Arc<str>, sekali_model::reason::Outcome, i64)>,
+    pub(crate) counted: Vec<(i64, std::sync::Arc<str>, Outcome, i64)>,
 }
 
 static COUNTS: Insert = Insert::new(

@@ -17,7 +17,8 @@ pub(crate) struct AdminConfig {
     /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,
     /// The paths of the body values to hide. `*` matches any name or index.
-    pub(crate) private: Vec<Pointer>,
+    /// Without it, each source hides the fields that its preset knows to be personal.
+    pub(crate) private: Option<Vec<Pointer>>,
 }
 
 impl Default for AdminConfig {
@@ -25,7 +26,7 @@ impl Default for AdminConfig {
         Self {
             listen: OrVariable::Value(ListenAddress::loopback(8688)),
             https: false,
-            private: Vec::new(),
+            private: None,
         }
     }
 }
@@ -40,10 +41,10 @@ impl Config {
     /// Like every private path, an added one applies to all sources. It may hide too much in
     /// another source that has a field of the same name, but never too little.
     pub(super) fn add_forms_of_private_paths(&mut self) {
-        let Some(admin) = &mut self.admin else {
+        let Some(private) = self.admin.as_mut().and_then(|admin| admin.private.as_mut()) else {
             return;
         };
-        let written = admin.private.clone();
+        let written = private.clone();
         for source in &self.source {
             let preset = source.preset.as_deref().and_then(Preset::find);
             let mut forms = Vec::new();
@@ -64,11 +65,21 @@ impl Config {
             }
 
             for path in forms {
-                if !admin.private.contains(&path) {
-                    admin.private.push(path);
+                if !private.contains(&path) {
+                    private.push(path);
                 }
             }
         }
+    }
+
+    /// Returns the paths that the file lists as private.
+    pub fn private(&self) -> &[Pointer] {
+        self.written_private().unwrap_or_default()
+    }
+
+    /// Returns `None` if the file has no such list, so that the presets decide.
+    pub(super) fn written_private(&self) -> Option<&[Pointer]> {
+        self.admin.as_ref()?.private.as_deref()
     }
 
     /// Returns the settings of the console and the API, if they are enabled.
@@ -77,7 +88,7 @@ impl Config {
         Some(ConsoleSettings {
             sources: self.source.clone(),
             health,
-            private: admin.private.clone(),
+            private: self.private().to_vec(),
             public_url: self.public_url().ok().flatten().map(|url| url.to_string()),
             is_https: admin.https || self.tls.is_some(),
         })

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use sekali_db::error::{Error, Result};
+use sekali_model::warning::WarningCode;
 use sekali_sources::{EffectDefinition, Source, SourceDefinition};
 use sekali_status::health::{ALERTS, HealthSettings};
 use sekali_status::incidents::units::UnitWatch;
@@ -63,7 +64,7 @@ impl Config {
             .flat_map(|all| all.iter())
             .flat_map(|source| &source.effects);
         let mut accepted_units = Vec::from_iter(effects.map(|effect| effect.name().to_owned()));
-        accepted_units.retain(|name| self.check.accepts_units(name));
+        accepted_units.retain(|name| self.accepts_units(name));
 
         HealthSettings {
             accepted_units,
@@ -81,7 +82,12 @@ impl Config {
 
     /// Returns the watch over the units of a source's amounts.
     pub fn unit_watch(&self, source: &Source) -> UnitWatch {
-        UnitWatch::new(source, |effect| self.check.accepts_units(effect))
+        UnitWatch::new(source, |effect| self.accepts_units(effect))
+    }
+
+    fn accepts_units(&self, effect: &str) -> bool {
+        self.check
+            .accepts_code(WarningCode::WrongUnits, Some(effect))
     }
 
     /// Builds the source of alerts, if they are enabled.

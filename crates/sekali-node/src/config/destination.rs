@@ -13,7 +13,7 @@ use sekali_sources::RetryConfig;
 use sekali_sources::forward::{Forwarder, HeaderEncoding};
 use sekali_sources::outbox::{Destination, Edit};
 use sekali_status::display::body::without_private;
-use sekali_verify::Span;
+use sekali_verify::{Preset, Span};
 use serde::Deserialize;
 
 use super::Config;
@@ -23,11 +23,10 @@ mod target;
 use target::{DestinationKind, DestinationTarget, InvalidKey};
 
 /// Whether the messages of one entity are delivered in order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MessageOrder {
     /// Messages are independent of each other.
-    #[default]
     None,
     /// Each message waits for the entity's previous one.
     Entity,
@@ -55,8 +54,7 @@ pub struct DestinationConfig {
     /// Whether the values at the paths in `admin.private` are removed from messages.
     #[serde(default)]
     hide_private: bool,
-    #[serde(default)]
-    order: MessageOrder,
+    order: Option<MessageOrder>,
     #[serde(default)]
     on_dead: OnDead,
     #[serde(default)]
@@ -96,6 +94,15 @@ impl DestinationConfig {
                 .map_err(|invalid| self.error(invalid))?;
         }
         Ok(())
+    }
+
+    /// Returns whether each entity's messages are sent in order. An application's library orders
+    /// events itself.
+    fn is_in_order(&self) -> bool {
+        match self.order {
+            Some(order) => order == MessageOrder::Entity,
+            None => !matches!(self.kind, DestinationKind::App),
+        }
     }
 
     /// Returns whether its `kind` is `http`.
@@ -171,7 +178,7 @@ impl DestinationConfig {
         forwarder: &Arc<dyn Forwarder>,
     ) -> Result<Destination, InvalidKey> {
         let target = self.target()?;
-        if matches!(self.kind, DestinationKind::App) && self.order != MessageOrder::None {
+        if matches!(self.kind, DestinationKind::App) && self.is_in_order() {
             return Err(InvalidKey::new(
                 "order",
                 "does not apply to kind = \"app\"; remove this key, and use `latest` handlers to \
@@ -179,7 +186,7 @@ impl DestinationConfig {
                  event that it is waiting for",
             ));
         }
-        if self.on_dead == OnDead::Block && self.order == MessageOrder::None {
+        if self.on_dead == OnDead::Block && !self.is_in_order() {
             return Err(InvalidKey::new(
                 "on_dead",
                 "\"block\" requires order = \"entity\"",
@@ -190,7 +197,8 @@ impl DestinationConfig {
         let retry = &self.retry;
         Ok(Destination {
             edit: self.edit(config)?,
-            in_order: self.order == MessageOrder::Entity,
+            in_order: self.is_in_order(),
+            needs_entities: self.order == Some(MessageOrder::Entity),
             blocks_on_dead: self.on_dead == OnDead::Block,
             retry: Retry {
                 base: retry.base.map_or(defaults.retry.base, Duration::from),
@@ -207,7 +215,13 @@ impl DestinationConfig {
         if !self.hide_private {
             return Ok(None);
         }
-        if private.is_empty() {
+        let knows_personal = config.written_private().is_none()
+            && config
+                .source
+                .iter()
+                .filter_map(|source| Preset::find(source.preset.as_deref()?))
+                .any(|preset| !preset.payloads().personal.is_empty());
+        if private.is_empty() && !knows_personal {
             return Err(InvalidKey::new(
                 "hide_private",
                 "admin.private is empty; list the paths to hide there",
@@ -288,7 +302,7 @@ impl Config {
     /// They cannot send, and need no secrets.
     pub(super) fn destinations_for_queueing(&self) -> Vec<Destination> {
         let queue = |to: &DestinationConfig| Destination {
-            in_order: to.order == MessageOrder::Entity,
+            in_order: to.is_in_order(),
             ..Destination::fetched(&to.id)
         };
         self.destination.iter().map(queue).collect()

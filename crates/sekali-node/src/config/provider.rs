@@ -157,8 +157,16 @@ impl ProviderSource<'_> {
             limits: self.config.limits(),
             ..EngineOptions::new(self.sources.clone())
         };
-        Importer::new(self.source.clone(), self.settings, engine, api, reconciler)
-            .map_err(|error| self.config.placed(error))
+        let units = self.config.unit_watch(self.source);
+        Importer::new(
+            self.source.clone(),
+            self.settings,
+            engine,
+            api,
+            reconciler,
+            units,
+        )
+        .map_err(|error| self.config.placed(error))
     }
 
     /// Builds the endpoint check, if the source has an `api` table and the provider's API can show

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::bail;
 use schemars::JsonSchema;
-use sekali_model::warning::{Warning, WarningCode};
 use sekali_repair::prune::Retention;
 use sekali_sources::SourceDefinition;
 use sekali_status::health::ALERTS;
@@ -112,23 +111,6 @@ impl Config {
         source
             .replayable_ms()
             .filter(|needed_ms| *needed_ms > written_ms)
-    }
-
-    /// Warns of each source whose event ids are kept for longer than the file says.
-    pub(super) fn extended_retentions(&self) -> impl Iterator<Item = Warning> {
-        self.source.iter().filter_map(|source| {
-            let minutes = self.longer_keys_ms(source)?.unsigned_abs().div_ceil(60_000);
-            let needed = if minutes % 60 == 0 {
-                format!("{}h", minutes / 60)
-            } else {
-                format!("{minutes}m")
-            };
-            let message = format!(
-                "a captured request stays valid for {needed}, so Sekali keeps the event ids that \
-                 long, and not only for retention.keys; raise retention.keys to {needed} or more"
-            );
-            Some(Warning::new(WarningCode::KeysKeptLonger, message).of_source(&source.id))
-        })
     }
 
     /// Returns a source's retention periods as the file has them.

@@ -1,166 +1,48 @@
-//! Warnings about settings that are valid but probably unintended.
-//! They need only the config file, and no database.
+//! Finds the errors and warnings that the config file alone shows.
 
-use std::time::Duration;
-
-use sekali_model::machine::Machine;
-use sekali_sources::forward::IdempotencyKey;
+use sekali_engine::engine::refusal;
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_sources::objects::FetchRules;
 use sekali_sources::{Effect, Source, Sources};
 use sekali_status::health::ALERTS;
-
-use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};
 use sekali_verify::{Preset, ValueSource};
 
-use super::Config;
 use super::explain::pasted;
 use super::unsigned::unsigned_values;
+use super::{Config, ProviderSource};
 
 impl Config {
-    /// Lists the warnings about this configuration that a command shows.
-    pub fn warnings(&self, sources: &Sources, command: WarningCommand) -> Vec<Warning> {
-        // Comparing every effect with every other takes long in a large file.
-        let compares_effects = command.runs(WarningSearch::Effects);
-        let limits = self.limits();
-        let workers = self.worker.count.unwrap_or(2);
-
-        let mut warnings: Vec<_> = self
-            .missing_event_ids()
-            .chain(self.shared_keys())
-            .chain(self.tenants_from_urls())
-            .chain(self.implicit_missing())
-            .chain(self.odd_event_types())
-            .chain(self.extended_retentions())
-            .collect();
-        if compares_effects {
-            warnings.extend(sources.risks());
-        }
-        warnings.extend(self.guesses(None));
+    /// Lists the errors and warnings of this configuration, whether or not it accepts them.
+    pub fn warnings(&self, sources: &Sources) -> Vec<Warning> {
+        let mut warnings = self.guesses(None);
+        warnings.extend(sources.risks());
+        warnings.extend(self.tenants_from_urls());
+        warnings.extend(self.implicit_missing());
+        warnings.extend(self.odd_event_types());
         warnings.extend(self.ignored_keys(sources));
         for written in &self.source {
             if let Some(source) = sources.get(&written.id) {
                 warnings.extend(unsigned_values(written, source));
             }
         }
-
-        if sources.received().next().is_none() {
-            warnings.push(Warning::new(
-                WarningCode::NoSource,
-                "no source is configured: every webhook will be answered 404; add a [[source]] \
-                 table",
-            ));
-        }
-
-        for source in sources.iter() {
-            warnings.extend(repeating_types(source));
-            warnings.extend(handlers_on_old_revision(source));
-
-            let longest = source
-                .effects
-                .iter()
-                .filter_map(Effect::timeout)
-                .max()
-                .unwrap_or_default()
-                .max(limits.effect_timeout);
-            // A lease is renewed after a third of its duration, and once more if that fails.
-            if !source.effects.is_empty() && longest > limits.lease / 2 {
-                let message = format!(
-                    "source {}: an effect may take {longest:?}, but a worker's claim on an event \
-                     (its lease) lasts {:?}, so after one failed renewal another worker can take \
-                     over an event that is still running; set worker.lease to at least {:?}",
-                    source.id,
-                    limits.lease,
-                    longest.saturating_mul(2)
-                );
-                warnings.push(Warning::new(WarningCode::ShortLease, message));
-            }
-
-            if compares_effects {
-                warnings.extend(source.effects.iter().flat_map(|effect| {
-                    races(&source.id, effect).map(|race| {
-                        Warning::new(WarningCode::TransitionRace, race).about(effect.name())
-                    })
-                }));
-            }
-
-            if source
-                .work
-                .concurrency
-                .is_some_and(|most| most as usize > workers)
-            {
-                let message = format!(
-                    "source {}: worker.concurrency is higher than the number of workers per \
-                     process ({workers}), so it limits nothing; lower it, or raise worker.count",
-                    source.id
-                );
-                warnings.push(Warning::new(WarningCode::UnusedConcurrency, message));
-            }
-        }
-
-        if limits.apply_budget > Duration::from_secs(1) {
-            let message = format!(
-                "worker.apply_budget: on SQLite, deliveries may wait up to {:?} for an answer \
-                 while a worker applies events; set it to 1s or less",
-                limits.apply_budget
-            );
-            warnings.push(Warning::new(WarningCode::LongApplyBudget, message));
-        }
+        warnings.extend(sources.iter().flat_map(|source| repeating_types(source)));
+        warnings.extend(
+            self.providers(sources)
+                .filter_map(|provider| no_start(&provider)),
+        );
         warnings.extend(self.writable_secrets());
-
-        warnings.retain(|warning| command.shows(warning.code));
         warnings
     }
 
-    /// Warns of sources that cannot recognise a resend. Every preset names an event id.
-    fn missing_event_ids(&self) -> impl Iterator<Item = Warning> {
-        let without_id = self
-            .source
-            .iter()
-            .filter(|source| source.preset.is_none() && source.map.event_id.is_none());
-        without_id.map(|source| {
-            let message = format!(
-                "source {}: map.event_id is not set, so an event that is sent twice is applied \
-                 twice; set the path of the event's id, such as event_id = \"/id\", or event_id = \
-                 \"none\" if the sender has no ids",
-                source.id
-            );
-            Warning::new(WarningCode::MissingEventId, message)
-        })
-    }
-
-    /// Warns of forwards whose idempotency keys can collide.
-    /// URLs with the same host and port count as one application.
-    fn shared_keys(&self) -> impl Iterator<Item = Warning> {
-        let unscoped = self.source.iter().filter_map(|source| {
-            let forward = source.forward.as_ref()?;
-            let url: http::Uri = forward.url.parse().ok()?;
-            (forward.idempotency_key == IdempotencyKey::EventId)
-                .then(|| (source, url.into_parts().authority))
-        });
-
-        unscoped.clone().filter_map(move |(source, application)| {
-            let preset = source.preset.as_deref().and_then(Preset::find);
-            let scope = source
-                .map
-                .scope
-                .as_ref()
-                .or_else(|| preset?.map.scope.as_ref());
-            let other_user = if scope.is_some_and(|paths| !paths.0.is_empty()) {
-                "another tenant".to_owned()
-            } else {
-                let (other, _) = unscoped.clone().find(|(other, authority)| {
-                    other.id != source.id && *authority == application
-                })?;
-                format!("source {}", other.id)
-            };
-
-            let message = format!(
-                "source {}: if {other_user} uses the same event id, the application gets \
-                 the same Idempotency-Key and drops an event; write \
-                 forward.idempotency_key = \"scoped\"",
-                source.id
-            );
-            Some(Warning::new(WarningCode::SharedIdempotencyKey, message))
-        })
+    /// Fails if the file has errors that it does not accept. Otherwise returns such warnings.
+    pub(crate) fn enforce(&self, sources: &Sources) -> anyhow::Result<Vec<Warning>> {
+        sources
+            .check_confirmation()
+            .map_err(|error| self.placed(error))?;
+        Ok(self
+            .check
+            .enforce(self.warnings(sources))
+            .map_err(refusal)?)
     }
 
     /// Warns of sources that seem to have a secret for each tenant, although nothing ties a secret
@@ -168,13 +50,21 @@ impl Config {
     fn tenants_from_urls(&self) -> impl Iterator<Item = Warning> {
         let is_in_url =
             |place: &&ValueSource| matches!(place, ValueSource::Tail(_) | ValueSource::Query(_));
-        let with_several = self.source.iter().filter(|source| source.secrets.len() > 1);
+        // During a rotation, all secrets but one have an end.
+        let with_several = self.source.iter().filter(|source| {
+            source
+                .secrets
+                .iter()
+                .filter(|secret| secret.until.is_none())
+                .count()
+                > 1
+        });
         with_several.filter_map(move |source| {
             let place = source.map.scope.as_ref()?.all().find(is_in_url)?;
             let message = format!(
                 "each of its secrets is valid for every tenant, because the tenant comes from the \
                  URL ({place}). So any tenant can sign for another; use secrets_query instead of \
-                 secrets, or accept this warning if all the secrets belong to one sender"
+                 secrets, or give the old secret an `until` if this is a rotation"
             );
             Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))
         })
@@ -299,46 +189,34 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
                 types.join(", ")
             );
 
-            // Files with an effect for only these types pass `check --strict`, which fails for the
-            // other code.
-            let is_in_tenant = |event_type: &&str| source.repeats_only_in_tenant(event_type);
-            let code = if types.iter().all(is_in_tenant) {
-                WarningCode::RepeatingInTenant
-            } else {
-                WarningCode::RepeatingType
-            };
-            let warning = Warning::new(code, message);
+            let warning = Warning::new(WarningCode::RepeatingType, message);
             (!types.is_empty()).then(|| warning.about(effect.map_or("forward", Effect::name)))
         })
 }
 
-/// Describes each pair of transitions whose arrival order decides the entity's final state.
-fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
-    effect
-        .machine()
-        .map(Machine::races)
-        .unwrap_or_default()
-        .into_iter()
-        .map(move |race| {
-            let [one, other] = race.to;
-            let [first, second] = race.ends;
-            format!(
-                "source {source}: {}: if the state is {}, and events for both {one} and {other} \
-                 arrive, the final state is {first} or {second}, depending on which arrives first; \
-                 add a transition between them if one of them should win",
-                effect.name(),
-                race.from
-            )
-        })
-}
+/// Reports a source that makes events of what its provider's API says, and does not say from when.
+fn no_start(provider: &ProviderSource<'_>) -> Option<Warning> {
+    let ProviderSource {
+        source, settings, ..
+    } = provider;
+    let has_other_effects =
+        source.effects.len() > source.importing_effects().count() || source.forward().is_some();
+    if provider.start().is_some() || !has_other_effects {
+        return None;
+    }
 
-/// Warns if handlers run on an old revision of a preset.
-/// A later revision renames the entities, which loses the handlers' order.
-fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
-    let message = "this source uses an old revision of its preset, whose entity ids differ from \
-        the newest revision's. If you switch later, handlers lose the order of earlier events, and \
-        a late event could overwrite a newer one; write revision = 4 before the \
-        handlers get their first event";
-    (source.feeds_app() && source.has_newer_entities())
-        .then(|| Warning::new(WarningCode::HandlersOnOldRevision, message).of_source(&source.id))
+    let risk = if matches!(source.fetch(), Some(FetchRules::Bare(_))) {
+        "a notification about a payment that your previous system has handled would count that \
+         payment again"
+    } else if source.objects.own_events.is_some() && settings.import.is_some() {
+        "if an import finds a payment whose notification was lost, it only updates rows, and runs \
+         no sql effect and no handler, because it cannot tell new payments from old ones"
+    } else {
+        return None;
+    };
+    let message = format!(
+        "{risk}; write the time when Sekali took over, as in reconcile.start = \
+         \"2027-01-01T00:00:00Z\""
+    );
+    Some(Warning::new(WarningCode::NoStart, message).of_source(&source.id))
 }

@@ -170,8 +170,10 @@ impl Reloader {
         let candidate = read.and_then(|read| {
             let (config, needs_restart) = read.replacing(&self.config);
             process.role.check(&config)?;
+            let sources = config.sources()?;
+            config.enforce(&sources)?;
             Ok(CandidateConfig {
-                sources: config.sources()?,
+                sources,
                 config,
                 needs_restart,
             })

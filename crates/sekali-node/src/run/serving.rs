@@ -10,14 +10,13 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use sekali_db::Store;
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
-use sekali_engine::engine::{Engine, EngineOptions, check_new_effects, check_retired};
+use sekali_engine::engine::{Engine, EngineOptions, check_retired};
 use sekali_engine::queue::lock::Lock;
 use sekali_http::applications::Applications;
 use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
-use sekali_model::warning::WarningCommand;
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretsQuery, Sources};
@@ -26,7 +25,7 @@ use sekali_status::ordered_names;
 use sekali_status::watch::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
-use super::{history, prune, units};
+use super::{history, prune};
 use crate::alerts::Alerts;
 use crate::config::{Config, ProviderSchedule};
 use crate::http::{self, PullApi, Routes, ServerState};
@@ -142,9 +141,15 @@ impl RunningServices {
                 schedules.extend(provider.schedules()?);
             }
         }
-        let mut warnings = config.warnings(&sources, WarningCommand::Serve);
-        warnings.sort_by_key(|warning| warning.code as usize);
+        let mut warnings = config.enforce(&sources)?;
+        if let Some(max_packet) = process.store.max_packet() {
+            let oversized = config.oversized_bodies(&sources, max_packet).into_iter();
+            warnings.extend(oversized.filter(|warning| !config.check.accepts(warning)));
+        }
 
+        if process.workers(config) > 0 {
+            super::order::restore(&process.store, &sources).await;
+        }
         let engine =
             start_engine(process, config, sources, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver_options)?;
@@ -228,13 +233,9 @@ impl RunningServices {
             }
         }
 
-        check_new_effects(
-            &process.store,
-            sources,
-            self.engine.sources(),
-            process.workers(config),
-        )
-        .await
+        self.engine
+            .check_successor(sources, &config.check, process.workers(config))
+            .await
     }
 
     /// Answers all later deliveries with 503.
@@ -356,20 +357,6 @@ fn spawn_background_tasks(
         |(store, sources, config)| history::record(store, sources, config),
     ));
 
-    let mut watches = Vec::from_iter(
-        engine
-            .sources()
-            .iter()
-            .map(|source| config.unit_watch(source)),
-    );
-    watches.retain(|watch| !watch.is_empty());
-    if !watches.is_empty() {
-        let state = (process.store.clone(), watches);
-        tasks.push(supervisor.spawn("units", state, |(store, watches)| {
-            units::watch(store, watches)
-        }));
-    }
-
     tasks.extend(schedules.into_iter().map(|schedule| {
         supervisor.spawn(
             schedule.name(),
@@ -416,6 +403,7 @@ async fn start_engine(
         observer,
         workers: process.workers(config),
         forwarder: Some(forwarder),
+        accepted: config.check.clone(),
     };
     Engine::start_fetching(store.clone(), options, fetchers)
         .await

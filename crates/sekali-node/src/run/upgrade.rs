@@ -56,11 +56,17 @@ impl Upgrade {
         };
         store.check_edition(config.edition).await?;
         let (sources, destinations) = validate(config)?;
+        config.enforce(&sources)?;
+        config
+            .check
+            .enforce(store.warnings().to_vec())
+            .map_err(engine::refusal)?;
         store.check_nodes().await?;
 
         let options = EngineOptions {
             destinations,
             retired: config.retired.clone(),
+            accepted: config.check.clone(),
             workers: config.worker.count.unwrap_or(1),
             ..EngineOptions::new(sources)
         };

@@ -9,9 +9,9 @@
 //! | a paid or refunded state, or a value of `keep` | is of an attempt that was never seen paid | nothing             |
 //! | a value of `keep`                              | is not a full refund, chargeback or void  | all but that column |
 //!
-//! With `keep_after_payment`, any value that is none of the provider's states also stays against
-//! all but a reversal, from the time that a payment was applied to the column. Before that, such a
-//! value is the shop's word for an open order, and the payment replaces it.
+//! Unless `keep_after_payment` is off, any value that is none of the provider's states also stays
+//! against all but a reversal, from the time that a payment was applied to the column. Before that,
+//! such a value is the shop's word for an open order, and the payment replaces it.
 //!
 //! Example: a clerk marks an order as PAID, and then its abandoned bank transfer expires.
 //! The row stays PAID.
@@ -38,7 +38,7 @@ pub struct Guard {
     /// The application's own values, such as SHIPPED.
     pub keep: Vec<String>,
     /// All of the provider's states, which tell the application's values apart.
-    /// `None` unless an effect has `keep_after_payment`.
+    /// `None` if no effect keeps such values after a payment.
     pub provider_states: Option<Vec<String>>,
 }
 
@@ -115,6 +115,7 @@ impl Guard {
         let mut fields = states.iter().flat_map(|state| state.split(':'));
         let is_state = fields.any(|field| field.trim_end_matches('*').eq_ignore_ascii_case(value))
             || (value.contains(':') && is_among(states, value));
-        !value.is_empty() && !is_state
+        // A shop that sets an order back to `unpaid` expects the next payment to replace that.
+        !value.is_empty() && !is_state && !value.eq_ignore_ascii_case("unpaid")
     }
 }

@@ -135,6 +135,10 @@ pub(super) async fn run(
         .left_out_effects()
         .chain(kinds::effects_without_object(source))
         .filter(|effect| !(calls_handlers && effect.is_for_app()));
+    if options.write {
+        importer.units.enforce(store).await?;
+    }
+
     let report = Report {
         source: source.id.to_string(),
         began_at: turn.now_ms,

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context as _;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use sekali_db::Migration;
 use sekali_db::error::Error;
 use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
-use sekali_engine::apply::find_table_lock;
+use sekali_engine::apply::{find_table_lock, find_table_risks};
 use sekali_engine::engine::{check_grants, check_retired};
+use sekali_engine::store::{check_environments, check_renamed};
 use sekali_model::error::chain;
-use sekali_model::warning::{Warning, WarningCode, WarningCommand};
+use sekali_model::text::counted;
+use sekali_model::warning::{Accepted, Warning};
+use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
-use sekali_node::config::{CheckConfig, Config, GUESS_MARK};
 use sekali_node::run;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{Source, Sources};
@@ -22,37 +24,24 @@ use sekali_terminal::output;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::warnings::search_database;
-
 mod providers;
 pub(super) mod tenants;
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// Fail on warnings that `check.accept` does not list
+    /// Also fail on warnings that `check.accept` does not list
     ///
-    /// Without a value, it ignores the kinds of warnings that newer releases add, so an upgrade
-    /// cannot make it fail before `serve`.
-    #[arg(long, value_name = "KINDS", num_args = 0..=1, require_equals = true, default_missing_value = "frozen")]
-    strict: Option<StrictLevel>,
+    /// A later release may add a warning, so use it in CI, and not in a start script.
+    #[arg(long, value_name = "all", num_args = 0..=1, require_equals = true, default_missing_value = "all", value_parser = ["all"], hide_possible_values = true)]
+    strict: Option<String>,
     /// Print JSON, even if the command fails
     ///
     /// The fields are `ok`, `error`, `notes` and `warnings`. Each warning has `code`, `message`,
-    /// `effect` and `accepted`.
+    /// `effect`, `accepted` and `is_error`.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     config: ConfigArgs,
-}
-
-/// The kinds of warning that fail a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum StrictLevel {
-    /// The kinds that no upgrade adds to
-    #[value(hide = true)]
-    Frozen,
-    /// Every kind, also those that later releases add. Use it in CI
-    All,
 }
 
 impl CheckArgs {
@@ -77,6 +66,10 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     let mut config = args.config.load()?;
     report.check.clone_from(&config.check);
     let (sources, destinations) = run::validate(&config)?;
+    report.warn(config.warnings(&sources));
+    sources
+        .check_confirmation()
+        .map_err(|error| config.placed(error))?;
     for address in run::Listeners::in_use(&config).await? {
         report.line(&format!(
             "{address} is in use; unless this receiver is already running there, `serve` will not start"
@@ -112,8 +105,10 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         None => check_grants(&store, &sources, &destinations).await,
     };
     let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
+    let renamed = check_renamed(&store, &sources, &config.retired).await;
+    let environments = check_environments(&store, &sources).await;
     // Ignore other errors: a database that still needs migrating cannot run these queries.
-    for result in [granted, retired] {
+    for result in [granted, retired, renamed, environments] {
         if let Err(error @ Error::Config { .. }) = result {
             return Err(config.placed(error).into());
         }
@@ -125,17 +120,11 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     let warnings = check_effects(&config, &store, &sources, setup, report).await?;
     report.warn(warnings);
 
-    // Failed searches are ignored, because a database that still needs migrating cannot run them
-    // all.
-    let searches = search_database(WarningCommand::Check, &store, &sources).await;
-    report.warn(
-        searches
-            .into_iter()
-            .flatten()
-            .map(|found| found.warning)
-            .collect(),
-    );
+    report.warn(find_table_risks(&store, &sources, &config.check).await);
 
+    if sources.received().next().is_none() {
+        report.line("no source is configured, so every webhook is answered 404; add a [[source]]");
+    }
     for source in sources.iter() {
         describe_source(source, report);
         tenants::check(&config, &store, source, awaits_setup, report).await?;
@@ -146,7 +135,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         }
     }
     for provider in config.providers(&sources) {
-        providers::check(&provider, &store, report).await?;
+        providers::check(&provider, &store, awaits_setup, report).await?;
     }
     for Destination { id, .. } in destinations {
         report.line(&format!(
@@ -154,7 +143,6 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         ));
     }
 
-    report.warn(config.warnings(&sources, WarningCommand::Check));
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
     }
@@ -165,9 +153,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     }
 
     report.point_to_explanation();
-    if let Some(strict) = args.strict {
-        report.require_accepted(strict)?;
-    }
+    report.verdict(args.strict.is_some())?;
     report.line("the configuration can be used");
     Ok(DONE)
 }
@@ -191,7 +177,7 @@ fn scratch_folder(database: &Path) -> anyhow::Result<TempDir> {
 #[derive(Default)]
 struct CheckReport {
     is_json: bool,
-    check: CheckConfig,
+    check: Accepted,
     shown: Vec<Warning>,
     notes: Vec<String>,
 }
@@ -216,6 +202,7 @@ impl CheckReport {
                     "message": warning.message,
                     "effect": warning.effect,
                     "accepted": accepted,
+                "is_error": warning.is_error,
                 })
             })
             .collect();
@@ -224,21 +211,15 @@ impl CheckReport {
     }
 
     /// Prints each warning once, although several effects on one table may raise it.
-    fn warn(&mut self, mut warnings: Vec<Warning>) {
-        warnings.retain(|warning| WarningCommand::Check.shows(warning.code));
+    fn warn(&mut self, warnings: Vec<Warning>) {
         for warning in warnings {
             let is_same = |shown: &Warning| {
                 shown.message == warning.message
                     && self.check.accepts(shown) == self.check.accepts(&warning)
             };
             if !self.shown.iter().any(is_same) {
-                let label = if self.check.accepts(&warning) {
-                    "accepted"
-                } else {
-                    "warning"
-                };
                 if !self.is_json {
-                    output::line(&format!("{label}: {warning}"));
+                    output::line(&self.describe(&warning));
                 }
                 self.shown.push(warning);
             }
@@ -254,33 +235,35 @@ impl CheckReport {
         }
     }
 
-    /// Enforces `--strict`: fails if the file has a guess, or a warning of a strict kind that
-    /// `check.accept` does not list.
-    fn require_accepted(&self, strict: StrictLevel) -> anyhow::Result<()> {
+    fn describe(&self, warning: &Warning) -> String {
+        if self.check.accepts(warning) {
+            format!("accepted: {warning}")
+        } else if warning.is_error {
+            format!("error: {}", warning.with_hint())
+        } else {
+            format!("warning: {warning}")
+        }
+    }
+
+    /// Fails for each error that `check.accept` does not lift, and with `--strict` for each such
+    /// warning too.
+    fn verdict(&self, is_strict: bool) -> anyhow::Result<()> {
+        let open = self.shown.iter().filter(|shown| !self.check.accepts(shown));
+        let (errors, warnings): (Vec<_>, Vec<_>) = open.partition(|shown| shown.is_error);
+
+        let codes = BTreeSet::from_iter(errors.iter().map(|error| error.code.to_string()));
         anyhow::ensure!(
-            self.shown
-                .iter()
-                .all(|warning| warning.code != WarningCode::Guess),
-            "--strict allows no guesses; check the setting at each line that begins with \
-             `{GUESS_MARK}`, and then delete that line"
+            errors.is_empty(),
+            "the configuration has {} ({})",
+            counted(errors.len(), "error"),
+            Vec::from_iter(codes).join(", ")
         );
 
-        let codes: BTreeSet<String> = self
-            .shown
-            .iter()
-            .filter(|warning| strict == StrictLevel::All || warning.code.is_strict())
-            .filter(|warning| !self.check.accepts(warning))
-            .map(|warning| match &warning.effect {
-                Some(effect) if warning.code.is_accepted_by_effect() => {
-                    format!("{}:{effect}", warning.code)
-                }
-                _ => warning.code.to_string(),
-            })
-            .collect();
+        let entries = BTreeSet::from_iter(warnings.into_iter().filter_map(Warning::accept_entry));
         anyhow::ensure!(
-            codes.is_empty(),
+            !is_strict || entries.is_empty(),
             "--strict allows no warnings; remove their causes, or write accept = {:?} under [check]",
-            Vec::from_iter(codes)
+            Vec::from_iter(entries)
         );
         Ok(())
     }

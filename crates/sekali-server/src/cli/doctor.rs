@@ -6,7 +6,6 @@
 //! URL.
 
 use std::convert::identity;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,19 +17,17 @@ use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::counted;
 use sekali_model::timings::Timeout;
-use sekali_model::warning::WarningCommand;
+use sekali_model::warning::Warning;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
 use sekali_node::run;
 use sekali_sources::{Source, Sources};
 use sekali_status::health::{self, ALERTS, Health, ProblemKind, Verdict};
-use sekali_status::reports::{
-    DatabaseWarning, ReadClock, ReadDatabaseWarnings, recent_environments,
-};
+use sekali_status::reports::{DatabaseWarning, ReadClock, ReadDatabaseWarnings};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use sekali_try::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
-use sekali_verify::{Environment, NoDocuments};
+use sekali_verify::NoDocuments;
 use serde_json::json;
 
 use super::warnings::{advice, search_database};
@@ -133,8 +130,13 @@ async fn run_checks(
             report(check_signature(source));
         }
     }
-    for warning in config.warnings(&sources, WarningCommand::Doctor) {
-        report(warned(warning.to_string(), &advice(warning.code)));
+    config
+        .warnings(&sources)
+        .iter()
+        .filter_map(|warning| unless_accepted(&config, warning))
+        .for_each(&mut report);
+    for (problem, remedy) in config.tuning_advice(&sources) {
+        report(warned(problem, &remedy));
     }
     if let Some((cost, remedy)) = config.serverless_warning() {
         report(warned(cost.to_owned(), remedy));
@@ -170,15 +172,6 @@ async fn run_checks(
             }
             for provider in config.providers(&sources) {
                 endpoint::findings(&provider, &store)
-                    .await
-                    .into_iter()
-                    .for_each(&mut report);
-            }
-            for source in sources
-                .received()
-                .filter(|source| source.environment.is_none())
-            {
-                check_environments(&store, source)
                     .await
                     .into_iter()
                     .for_each(&mut report);
@@ -322,11 +315,6 @@ async fn check_database(
         "the database {} accepts writes",
         store.database()
     ))];
-    findings.extend(
-        WarningCommand::Doctor
-            .select(store.warnings())
-            .map(|warning| warned(warning.to_string(), &advice(warning.code))),
-    );
 
     if let Ok(database_ms) = store.read(ReadClock).await {
         let skew_ms = Clock::System.now_ms() - database_ms;
@@ -422,10 +410,15 @@ fn verdict_findings(health: &Health, tests: &TestResults) -> Vec<DoctorFinding> 
 /// Reports the warnings that only the database or the events can show, unless `check.accept` lists
 /// them.
 async fn check_stored(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
-    let mut findings = Vec::new();
-    for found in search_database(WarningCommand::Doctor, store, sources).await {
+    let of_store = store.warnings().iter();
+    let mut findings =
+        Vec::from_iter(of_store.filter_map(|warning| unless_accepted(config, warning)));
+    for found in search_database(store, sources, &config.check).await {
         match found {
             Ok(found) if config.check.accepts(&found.warning) => {}
+            Ok(found) if found.warning.is_error => {
+                findings.push(failed(found.warning.to_string(), &found.advice))
+            }
             Ok(found) => findings.push(warned(found.warning.to_string(), &found.advice)),
             Err(search) => findings.push(warned(chain(&search.error), search.advice)),
         }
@@ -433,20 +426,13 @@ async fn check_stored(store: &Store, sources: &Sources, config: &Config) -> Vec<
     findings
 }
 
-/// Warns if a source that names no environment has run both live and test events.
-async fn check_environments(store: &Store, source: &Arc<Source>) -> Option<DoctorFinding> {
-    let counts = recent_environments(store, source).await.ok()?;
-    let [live, test] =
-        [Environment::Live, Environment::Test].map(|environment| counts.get(&environment));
-    let text = format!(
-        "source {} runs both live and test events: of its newest events, {} are live and {} are \
-         test events",
-        source.id, live?, test?
-    );
-    Some(warned(
-        text,
-        "set environment = \"live\" and delete the test rows from your tables, or set environment = \"any\" if this is intended",
-    ))
+/// Turns an error or a warning into a finding, unless `check.accept` lists it.
+fn unless_accepted(config: &Config, warning: &Warning) -> Option<DoctorFinding> {
+    if config.check.accepts(warning) {
+        return None;
+    }
+    let finding = if warning.is_error { failed } else { warned };
+    Some(finding(warning.to_string(), &advice(warning.code)))
 }
 
 fn database_finding(warning: DatabaseWarning) -> DoctorFinding {

@@ -118,7 +118,7 @@ impl ImportArgs {
         if self.yes {
             audit::record(&store, "source.import", &self.source).await;
         }
-        let mut units = config.unit_watch(provider.source);
+        let units = config.unit_watch(provider.source);
         let warnings = units.warnings(&store).await?;
 
         let printer = print::Printer::new(&self);
@@ -127,7 +127,6 @@ impl ImportArgs {
             .await?;
         printer.finish(&report, provider.source, &options.scope, &warnings)?;
 
-        units.record_written(&store).await?;
         let reads_all =
             self.file.is_none() && !self.unfinished && options.scope == Scope::default();
         if reads_all && report.incomplete.is_none() && report.compared > 0 {

@@ -131,7 +131,10 @@ impl ImportKeysArgs {
         let mut summary = KeyImportSummary::default();
         let mut batch = Vec::new();
         let spinner = ProgressBar::new_spinner();
-        let maps_tenant = maps_tenant(source);
+        let maps_tenant = !tenant_places(source).is_empty();
+        let preset = source.preset.as_deref().and_then(Preset::find);
+        let is_tenant_optional = source.map.scope.is_none()
+            && preset.is_some_and(|preset| preset.payloads().is_tenant_optional);
         let types = types::KnownTypes::of(source);
 
         while rows.recv_many(&mut batch, BATCH_LEN).await > 0 {
@@ -146,12 +149,12 @@ impl ImportKeysArgs {
 
                 summary.lacks_tenants =
                     maps_tenant && self.tenant.is_none() && !row.has_tenant_column();
-                // Fail only if the source sets `map.scope` itself.
-                // A preset's tenant is optional, and most installations have none.
                 ensure!(
-                    !summary.lacks_tenants || source.map.scope.is_none(),
-                    "source {} has tenants (map.scope), but the rows name none; select a column as tenant, or add --tenant",
-                    source.id
+                    !summary.lacks_tenants || is_tenant_optional,
+                    "the events of source {} have a tenant ({}), so a key without one would never \
+                     match; select a column as tenant, or add --tenant with that value",
+                    source.id,
+                    tenant_places(source).join(", ")
                 );
 
                 match row.read(&self.completed, self.tenant.as_deref(), &types) {
@@ -261,11 +264,13 @@ impl ImportKeysArgs {
     }
 }
 
-fn maps_tenant(source: &SourceDefinition) -> bool {
-    source
-        .map
-        .scope
-        .as_ref()
-        .or_else(|| Preset::find(source.preset.as_ref()?)?.map.scope.as_ref())
-        .is_some_and(|choices| !choices.0.is_empty())
+/// Lists the paths at which a source reads an event's tenant.
+fn tenant_places(source: &SourceDefinition) -> Vec<String> {
+    let of_preset = || Preset::find(source.preset.as_ref()?)?.map.scope.as_ref();
+    let places = source.map.scope.as_ref().or_else(of_preset);
+    places
+        .iter()
+        .flat_map(|places| &places.0)
+        .map(ToString::to_string)
+        .collect()
 }

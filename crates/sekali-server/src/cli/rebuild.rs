@@ -52,6 +52,10 @@ pub(crate) struct RebuildArgs {
     /// table. Use it after you rename the table, a key or a column
     #[arg(long, conflicts_with_all = ["columns", "into", "dry_run", "ask", "max_changes"])]
     order_only: bool,
+    /// Write the rows. A rebuild also overwrites what your application has written to mapped
+    /// columns, so without an option it only prints what would change
+    #[arg(long, conflicts_with_all = ["dry_run", "ask"])]
+    yes: bool,
     /// Print what would change, and ask before changing it. It needs a terminal
     #[arg(long, conflicts_with = "dry_run")]
     ask: bool,
@@ -112,11 +116,16 @@ impl RebuildArgs {
         let store = run::open_store(&config).await?;
         let sources = config.sources()?;
 
-        if self.dry_run || self.ask || self.max_changes.is_some() {
+        if self.dry_run || self.ask || self.max_changes.is_some() || self.is_unconfirmed() {
             self.preview(&store, &sources).await?;
         }
         if self.dry_run {
             return Ok(DONE);
+        }
+        if !self.order_only {
+            for source in sources.iter() {
+                config.unit_watch(source).enforce(&store).await?;
+            }
         }
 
         let into = self.into.as_ref().unwrap_or(&self.table);
@@ -171,6 +180,13 @@ impl RebuildArgs {
             }
         }
         Ok(DONE)
+    }
+
+    /// Returns whether the command would overwrite any row, although nothing in it says so.
+    fn is_unconfirmed(&self) -> bool {
+        let is_confirmed = self.yes || self.ask || self.dry_run || self.max_changes.is_some();
+        let is_in_place = self.into.as_ref().is_none_or(|into| *into == self.table);
+        !is_confirmed && is_in_place && matches!(self.scope(), RebuildScope::Rows)
     }
 
     fn scope(&self) -> RebuildScope {
@@ -233,6 +249,11 @@ impl RebuildArgs {
             summary.lines().iter().for_each(|line| self.say(line));
         }
 
+        ensure!(
+            !self.is_unconfirmed() || report.total() == 0,
+            "nothing was changed; to write {}, add --yes",
+            sekali_model::text::counted(report.total(), "row")
+        );
         if let Some(max) = self.max_changes {
             let total = report.total();
             ensure!(

@@ -100,11 +100,11 @@ fn keys_of(path: &str) -> String {
 
 #[test]
 fn the_page_of_warnings_has_their_declarations() {
-    let introduction = "# Warnings\n\n\
+    let introduction = "# Errors and warnings\n\n\
         *This page is generated from the texts that `sekali explain CODE` prints.*\n\n\
-        A warning tells you about a setting that is valid but risky. It ends with its code in \
-        square brackets. [Configuration](configuration.md#warnings) shows how to make warnings \
-        fail a deploy, and how to accept one.\n";
+        These are the findings of `sekali check` that end with a code in square brackets. \
+        [Configuration](configuration.md#errors-and-warnings) says what they stop, and how to \
+        accept one.\n";
     let mut warnings = explanations(Subject::Warning);
     warnings.sort_by(|one, other| one.name.cmp(&other.name));
     assert_current("warnings.md", &sections(introduction, &warnings));

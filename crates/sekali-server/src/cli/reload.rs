@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali_db::Store;
-use sekali_model::warning::WarningCommand;
-use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_status::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
@@ -18,7 +16,6 @@ use sekali_verify::Span;
 use serde::Serialize;
 
 use super::audit;
-use super::warnings::search_database;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -93,9 +90,6 @@ impl ReloadArgs {
             }
         }
 
-        if answers.iter().any(|answer| answer.loaded) {
-            print_warnings(&config, &store).await;
-        }
         if answers.is_empty() {
             bail!("all nodes stopped before they could reload");
         }
@@ -140,19 +134,6 @@ impl ReloadArgs {
             }
             tokio::time::sleep(POLL).await;
         }
-    }
-}
-
-/// Prints the warnings that a changed file can cause, such as a lost order.
-///
-/// Errors are ignored, because the reload has already happened.
-async fn print_warnings(config: &Config, store: &Store) {
-    let Ok(sources) = config.sources_without_secrets() else {
-        return;
-    };
-    let found = search_database(WarningCommand::Reload, store, &sources).await;
-    for found in found.into_iter().flatten() {
-        output::note(&format!("warning: {}", found.warning));
     }
 }
 

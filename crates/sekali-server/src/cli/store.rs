@@ -37,7 +37,11 @@ impl MigrateArgs {
         };
 
         let store = run::migrate_store_with(&config, settings).await?;
-        for warning in store.warnings() {
+        for warning in store
+            .warnings()
+            .iter()
+            .filter(|warning| !config.check.accepts(warning))
+        {
             output::note(&format!("warning: {warning}"));
         }
 

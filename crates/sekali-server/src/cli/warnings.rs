@@ -1,15 +1,13 @@
-//! Searches the database for warnings, without writing to it.
-//!
-//! The declarations of the warnings in `sekali_model::warning` decide which searches a command
-//! runs, and which warnings it shows.
+//! Searches the events and the users' tables for the warnings that `doctor` shows. It writes
+//! nothing.
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};
+use sekali_engine::apply::find_table_risks;
+use sekali_model::warning::{Accepted, Warning, WarningCode};
 use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
 use sekali_sources::Sources;
-use sekali_status::health::LostOrder;
-use sekali_status::reports::{event_warnings, row_order_warnings};
+use sekali_status::reports::event_warnings;
 
 /// A warning, with the next step that `doctor` prints below it.
 pub(super) struct FoundWarning {
@@ -23,48 +21,30 @@ pub(super) struct FailedSearch {
     pub(super) advice: &'static str,
 }
 
-/// Returns the warnings that a command shows, and the searches that failed.
+/// Returns the warnings, and the searches that failed.
 /// A failed search does not stop the others.
 pub(super) async fn search_database(
-    command: WarningCommand,
     store: &Store,
     sources: &Sources,
+    accepted: &Accepted,
 ) -> Vec<Result<FoundWarning, FailedSearch>> {
     const SEE_ROLES: &str = "`sekali check` names a missing grant";
     let mut all = Vec::new();
     let mut add = |found: Result<Vec<FoundWarning>>, advice| match found {
-        Ok(found) => {
-            let shown = found
-                .into_iter()
-                .filter(|found| command.shows(found.warning.code));
-            all.extend(shown.map(Ok));
-        }
+        Ok(found) => all.extend(found.into_iter().map(Ok)),
         Err(error) => all.push(Err(FailedSearch { error, advice })),
     };
 
-    if command.runs(WarningSearch::RecentEvents) {
-        add(event_warnings(store, sources).await.map(advised), SEE_ROLES);
-    }
-    if command.runs(WarningSearch::Catalog) {
-        add(
-            Ok(advised(row_order_warnings(store, sources).await)),
-            SEE_ROLES,
-        );
-    }
-    if command.runs(WarningSearch::StoredOrder) {
-        let lost = LostOrder::find(store, sources).await;
-        add(
-            lost.map(|lost| advised(lost.iter().map(LostOrder::warning))),
-            SEE_ROLES,
-        );
-    }
-    if command.runs(WarningSearch::ListRows) {
-        let rows = sample_unknown_rows(store, sources).await;
-        add(
-            rows.map(|rows| rows.iter().map(unknown_rows).collect()),
-            "check that each list's table has an index on its parent columns, and that the role may read it",
-        );
-    }
+    add(event_warnings(store, sources).await.map(advised), SEE_ROLES);
+    add(
+        Ok(advised(find_table_risks(store, sources, accepted).await)),
+        SEE_ROLES,
+    );
+    let rows = sample_unknown_rows(store, sources).await;
+    add(
+        rows.map(|rows| rows.iter().map(unknown_rows).collect()),
+        "check that each list's table has an index on its parent columns, and that the role may read it",
+    );
     all
 }
 

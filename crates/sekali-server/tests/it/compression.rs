@@ -122,7 +122,7 @@ fn every_reader_gets_the_exact_bytes(store: &TestStore) {
     assert_has(&variant.says(), "rejected_inconsistent_duplicate");
 
     store.run("update orders set status = 'overwritten'");
-    server.start.succeeds(&["rebuild", "orders"]);
+    server.start.succeeds(&["rebuild", "orders", "--yes"]);
     assert_eq!(store.query("select status from orders"), "paid");
 
     server.reload();

@@ -27,7 +27,8 @@ mod stalls;
 mod support;
 
 // The space before `listen` keeps `Start` from removing that line.
-const ADMIN: &str = "\n[admin]\n listen = \"127.0.0.1:0\"\nprivate = [\"/status\"]\n";
+const ADMIN: &str =
+    "\n[admin]\n# accept: ignored_key\n listen = \"127.0.0.1:0\"\nprivate = [\"/status\"]\n";
 
 /// A viewer who is logged in to the console of any server.
 pub(crate) struct Visit {

@@ -79,7 +79,7 @@ fn times_are_written_in_utc(store: &TestStore) {
     );
 
     store.run("delete from t");
-    server.start.succeeds(&["rebuild", "t"]);
+    server.start.succeeds(&["rebuild", "t", "--yes"]);
     assert_eq!(store.query("select paid from t"), "2026-01-01 20:04:05");
 }
 
@@ -108,7 +108,7 @@ fn check_names_values_that_can_never_fit(store: &TestStore) {
         "a bigint, b date, c boolean, d bigint, e date, f varchar(2)",
         columns,
     );
-    let said = start.succeeds(&["check"]);
+    let said = start.fails(&["check"]);
     for part in [
         "event:occurred_at never fits t.a (bigint",
         "literal:soon never fits t.b (date)",

@@ -337,7 +337,7 @@ fn an_erasure_deletes_no_kept_request_of_another_person() {
 }
 
 fn an_erasure_counts_the_entities_whose_events_are_pruned(store: &TestStore) {
-    let effect = "[[source.effect]]\nkind = 'upsert'\ntable = 'charges'\nkey.id = '/data/object/id'\ncolumns.state = '/data/object/status'";
+    let effect = "[[source.effect]]\nkind = 'upsert'\n# accept: mixed_objects\ntable = 'charges'\nkey.id = '/data/object/id'\ncolumns.state = '/data/object/status'";
     let table =
         "create table if not exists charges (id varchar(40) primary key, state varchar(40))";
     let server = store.receiver(&format!("{STRIPE}{effect}"), table).serve();

@@ -52,10 +52,10 @@ fn a_late_event_fails_until_the_repair(store: &TestStore, damage: &str, table: &
     );
     let error = store.query("select error_message from webhook_inbox where seq = 2");
     let clear = error.split('`').nth(1).unwrap();
-    assert_has(&server.start.fails(&["rebuild", table]), clear);
+    assert_has(&server.start.fails(&["rebuild", table, "--yes"]), clear);
 
     store.run(clear);
-    server.start.succeeds(&["rebuild", table]);
+    server.start.succeeds(&["rebuild", table, "--yes"]);
     server.start.succeeds(&["events", "redrive", "#2"]);
     store.wait_applied();
     assert_ne!(statuses().lines().nth(1), Some("dead_letter"), "{damage}");
@@ -273,7 +273,10 @@ fn undecodable_headers_do_not_count_as_none() {
         &sekali.succeeds(&["events", "show", "#1"]),
         "headers are damaged",
     );
-    assert_has(&sekali.succeeds(&["rebuild", "people"]), "keep old values");
+    assert_has(
+        &sekali.succeeds(&["rebuild", "people", "--yes"]),
+        "keep old values",
+    );
     sekali.succeeds(&["events", "replay", "#1", "--force"]);
     eventually("a worker refuses it", || {
         store.query("select status_reason from webhook_inbox") == "payload_damaged"
@@ -284,7 +287,7 @@ fn undecodable_headers_do_not_count_as_none() {
 fn a_tie_with_a_damaged_body_is_logged() {
     let server = Server::start(
         "[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\n\
-         [[source.effect]]\nkind = 'upsert'\ntable = 'orders'\nkey.entity_id = '/data/object/id'\n\
+         [[source.effect]]\nkind = 'upsert'\n# accept: mixed_objects\ntable = 'orders'\nkey.entity_id = '/data/object/id'\n\
          columns = { status = '/data/object/status', last_event_id = 'event:id', version = '/created' }",
     );
     let change = |from: &str, to: &str| {
@@ -332,7 +335,7 @@ fn a_replay_and_a_rebuild_log_a_damaged_attempt() {
     let reset = format!("entities reset people {JANE} --scope a --yes");
     server.start.succeeds(&Vec::from_iter(reset.split(' ')));
     assert_has(
-        &server.start.succeeds(&["rebuild", "people"]),
+        &server.start.succeeds(&["rebuild", "people", "--yes"]),
         "event.attempt_damaged",
     );
 }

@@ -36,6 +36,7 @@ columns = { last_name = '/name' }
 [[source.effect]]
 kind = 'upsert'
 each = '/phones'
+# accept: unknown_parent
 table = 'phones'
 parent = { email = '/email' }
 key = { phone = 'item:/number' }
@@ -220,7 +221,7 @@ fn no_table_holds_an_erased_person_and_old_events_stay_out(store: &TestStore) {
         "a test",
         "--wait",
     ]);
-    server.run(&["rebuild", "people"]);
+    server.run(&["rebuild", "people", "--yes"]);
     settle(store);
     for text in ["jane@", "Jane", "phone-of-jan"] {
         assert_eq!(tables_with(store, text), [""; 0], "{text}");

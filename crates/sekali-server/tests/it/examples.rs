@@ -130,7 +130,9 @@ fn research_sync(store: &TestStore, server: &Server) {
         assert_eq!(lists.join("\n"), lists_in_documents(store));
     }
     store.run("delete from research_documents");
-    server.start.succeeds(&["rebuild", "research_documents"]);
+    server
+        .start
+        .succeeds(&["rebuild", "research_documents", "--yes"]);
     assert_eq!(store.query(documents), expected.join("\n"));
     server.start.succeeds(&["prune"]);
     server.start.succeeds(&["doctor"]);

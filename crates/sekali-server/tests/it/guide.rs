@@ -110,6 +110,7 @@ impl Page {
         shell
             .arg("-e")
             .current_dir(folder)
+            .envs([crate::support::LOOPBACK_ONLY])
             .envs(self.env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
             .stdout(output.try_clone().unwrap())

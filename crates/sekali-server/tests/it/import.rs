@@ -40,6 +40,7 @@ const CUSTOMERS: &str = "
 [[source.effect]]
 kind = 'upsert'
 when = ['customer.created', 'customer.updated']
+# accept: several_subscriptions
 table = 'customers'
 key.id = '/data/object/id'
 columns = { email = { from = '/data/object/email', missing = 'null' }, name = '/data/object/name' }
@@ -47,6 +48,7 @@ columns = { email = { from = '/data/object/email', missing = 'null' }, name = '/
 [[source.effect]]
 kind = 'delete'
 when = ['customer.deleted']
+# accept: several_subscriptions
 table = 'customers'
 key.id = '/data/object/id'
 ";
@@ -65,6 +67,7 @@ const INVOICES: &str = "
 [[source.effect]]
 kind = 'upsert'
 when = ['invoice.*']
+# accept: missing_states, unknown_path, wrong_units
 table = 'invoices'
 key.id = '/data/object/id'
 columns = { status = '/data/object/status', total = { from = '/data/object/total', minor_units = '/data/object/currency' }, last_event = 'event:id' }
@@ -72,6 +75,7 @@ columns = { status = '/data/object/status', total = { from = '/data/object/total
 [[source.effect]]
 kind = 'upsert'
 when = ['invoice.*']
+# accept: unknown_parent
 table = 'invoice_lines'
 each = '/data/object/lines/data'
 incomplete_if = '.data.object.lines.has_more'

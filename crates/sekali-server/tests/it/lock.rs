@@ -9,7 +9,7 @@ const PATIENT: &str = "ttl = '30s'\ntimeout = '6s'";
 
 fn with_lock(url: &str, more: &str) -> String {
     // Indent `url`, or `Start` would replace it as the store's.
-    format!("{ORDERS}\n[lock]\n  url = \"{url}\"\n{more}\n")
+    format!("{ORDERS}\n# accept: ignored_key\n[lock]\n  url = \"{url}\"\n{more}\n")
 }
 
 fn send(server: &Server, id: &str) -> String {

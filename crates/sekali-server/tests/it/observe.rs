@@ -90,7 +90,8 @@ const NUMBERS: &[(&str, f64)] = &[
     ("received_to_answered_seconds_count{S}", 12.0),
     // Each event once, and the failed one again.
     ("due_to_claimed_seconds_count{S}", 7.0),
-    ("inbox_dead_letters{S}", 1.0),
+    // The failed event and the unusable one.
+    ("inbox_dead_letters{S}", 2.0),
     ("inbox_pending{S}", 0.0),
     ("inbox_oldest_age_seconds{S}", 0.0),
 ];

@@ -18,7 +18,10 @@ fn start(config: &str) -> Server {
 
 /// Returns the example without its late payments, so that `PAID` and `EXPIRED` exclude each other.
 fn with_final_expiry() -> String {
-    EXAMPLE.replace("transitions.EXPIRED", "# transitions.EXPIRED")
+    EXAMPLE.replace(
+        "transitions.EXPIRED",
+        "# accept: transition_race\n# transitions.EXPIRED",
+    )
 }
 
 pub(crate) fn payment(event: &str, order: &str, status: &str) -> String {

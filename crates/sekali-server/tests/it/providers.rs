@@ -70,7 +70,7 @@ fn settings(preset: &Preset) -> Vec<(String, String)> {
 }
 
 /// Returns the `[[source]]` section for a preset.
-fn table(preset: &Preset, more: &str) -> String {
+pub(crate) fn table(preset: &Preset, more: &str) -> String {
     let settings: Vec<String> = settings(preset)
         .into_iter()
         .map(|(name, value)| format!("{name} = \"{value}\""))
@@ -84,14 +84,24 @@ fn table(preset: &Preset, more: &str) -> String {
     } else {
         format!("secrets = [\"env:{}\"]", variable(preset))
     };
+    let fetch = without_api(preset);
     format!(
-        "[[source]]\nid = \"{0}\"\npreset = \"{0}\"\nrevision = 4\n{secrets}\nsettings = {{ {1} }}\n{more}\n",
+        "[[source]]\nid = \"{0}\"\npreset = \"{0}\"\nrevision = 4\n{fetch}{secrets}\nsettings = {{ {1} }}\n{more}\n",
         preset.name,
         settings.join(", ")
     )
 }
 
-fn variable(preset: &Preset) -> String {
+/// Returns the line that a source needs if it must not call its provider's API.
+fn without_api(preset: &Preset) -> &'static str {
+    if preset.name == "midtrans" {
+        "fetch = false\n"
+    } else {
+        ""
+    }
+}
+
+pub(crate) fn variable(preset: &Preset) -> String {
     format!("SECRET_{}", preset.name.to_uppercase().replace('-', "_"))
 }
 

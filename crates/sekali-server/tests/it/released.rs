@@ -203,7 +203,7 @@ pub(crate) fn receiver_with_a_history() -> (Server, StandIn) {
     let api = StandIn::start(&STRIPE);
     let server = Start::new(&format!(
         "{source}[[source.effect]]\nkind = 'message'\nto = 'log'\n[[destination]]\nid = 'log'\nkind = 'file'\npath = 'log.jsonl'\n\
-         [lock]\n url = 'redis://127.0.0.1:{}'\n\
+         # accept: ignored_key\n[lock]\n url = 'redis://127.0.0.1:{}'\n\
          [[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\nreconcile.start = '2020-01-01T00:00:00Z'\n\
          api = {{ url = '{}', key = 'file:api.key', ca_file = 'ca.pem' }}\n",
         sekali_testkit::free_port(),

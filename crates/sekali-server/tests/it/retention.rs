@@ -148,13 +148,6 @@ fn a_key_outlives_retention_while_its_request_still_verifies() {
              [[source]]\nid = 'long'\nsecrets = ['env:ORDERS_SECRET']\n{source}\n\
              [[source]]\nid = 'short'\nsecrets = ['env:ORDERS_SECRET']\npreset = 'github'\nrevision = 4"
         ));
-        let checked = server.start.succeeds(&["check", "--strict"]);
-        assert_eq!(
-            checked.matches("[keys_kept_longer]").count(),
-            1,
-            "{checked}"
-        );
-
         for (id, days) in [("long", 30), ("long", 3), ("short", 3)] {
             let at_ms = now() * 1000 - days * DAY_MS;
             server.edit(&format!(

@@ -82,9 +82,14 @@ impl<'s> Setup<'s> {
         let source = format!(
             "[[source]]\nid = '{preset}'\npreset = '{preset}'\nrevision = 4\nsecrets = ['env:SECRET']"
         );
+        let without_api = if preset == "midtrans" {
+            "fetch = false"
+        } else {
+            ""
+        };
         self.write(
             "sekali.toml",
-            &format!("store.url = 'env:DATABASE_URL'\n{source}\n{effects}"),
+            &format!("store.url = 'env:DATABASE_URL'\n{source}\n{without_api}\n{effects}"),
         );
     }
 }

@@ -40,7 +40,7 @@ pub(crate) use sekali_testkit::PATIENCE;
 pub(crate) use server::{Background, Server};
 pub(crate) use shared::TestStore;
 pub(crate) use shop::Shop;
-pub(crate) use start::{Start, with_patient_limits};
+pub(crate) use start::{LOOPBACK_ONLY, Start, with_accepted, with_patient_limits};
 pub(crate) use stores::{on_each_server, on_each_store, tests_on_servers};
 pub(crate) use terminal::at_terminal;
 pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};

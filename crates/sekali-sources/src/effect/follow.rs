@@ -1,21 +1,21 @@
-//! The `follow_states` of a message effect, which orders the events for an application's `latest`
-//! handlers by their states.
+//! Orders the events for an application's `latest` handlers by their states, unless a message
+//! effect has `follow_states = false`.
 //!
 //! The source's preset says which objects have states and payment attempts, and where an event has
 //! them. This module reads those values from each event. `sekali_order` then decides which event
 //! the handlers end with, by the same rules as for a row with `states`.
 //!
 //! Example: attempt `a` of an order is paid, and a day later its attempt `b` expires. By time
-//! alone, a `latest` handler would end with the expiry. With `follow_states`, the paid attempt
-//! wins, so the handler ends with the payment.
+//! alone, a `latest` handler would end with the expiry. By states, the paid attempt wins, so the
+//! handler ends with the payment.
 //!
 //! Each kind of object is ordered separately, so the event of a charge never makes a handler skip
 //! that of a payment intent. Some objects, such as invoices, have states but no attempts. The later
 //! state then only decides between events that have the same time, or none.
 //!
 //! An event without an order id is ordered only within its own entity. If the payment gets the id
-//! later, a retry of the earlier event can run a `latest` handler after a newer one. Likewise, once
-//! the key is removed, a library has positions for the orders but none for their attempts.
+//! later, a retry of the earlier event can run a `latest` handler after a newer one. Likewise,
+//! after a change to `false`, a library has positions for the orders but none for their attempts.
 
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ use crate::mapping::Mapping;
     expecting = "write true, false, or { order_id = \"/path/of/the/id\" }"
 )]
 pub(crate) enum FollowDefinition {
-    /// `true` follows states, with the preset's id of the order.
-    /// `false` does not, and silences the warning of `check`.
+    /// `true` follows states, with the preset's id of the order even if that is unsure.
+    /// `false` does not.
     Switch(bool),
     /// Follows states, and says where events have the id of the order that their payment attempt
     /// belongs to.
@@ -67,60 +67,70 @@ pub(crate) struct FollowedObject {
     states: Arc<States>,
 }
 
-impl FollowDefinition {
-    /// Lists the objects to follow. `is_sent` returns whether the effect sends any of an object's
-    /// events.
-    pub(super) fn objects(
-        &self,
-        payloads: &Payloads,
-        is_sent: impl Fn(&PayloadObject) -> bool,
-    ) -> Result<Vec<FollowedObject>, String> {
-        let order_id = match self {
-            Self::Switch(false) => return Ok(Vec::new()),
-            Self::Switch(true) => None,
-            Self::ByOrder { order_id } => Some(order_id),
-        };
-        if order_id.is_some_and(|id| id.lookup.is_some() || id.minor_units.is_some()) {
-            return Err("order_id cannot have a lookup or minor_units".into());
-        }
+/// Where events have the id by which payment attempts are grouped.
+#[derive(Clone, Copy)]
+enum OrderId<'d> {
+    /// In the preset's field, if that surely names an order.
+    Sure,
+    /// In the preset's field.
+    Usual,
+    /// In the field that the file names.
+    Named(&'d ValueDefinition),
+}
 
-        let mut objects = Vec::new();
-        for (name, object) in &payloads.objects {
-            if let Some(states) = &object.states
-                && is_sent(object)
-            {
-                objects.push(FollowedObject::build(name, object, states, order_id)?);
-                for form in &object.forms {
-                    objects.extend(FollowedObject::of_form(name, object, form, order_id)?);
-                }
+/// Lists the objects to follow. `written` is the effect's `follow_states`, and `is_sent` returns
+/// whether the effect sends any of an object's events.
+pub(super) fn followed_objects(
+    written: Option<&FollowDefinition>,
+    payloads: &Payloads,
+    is_sent: impl Fn(&PayloadObject) -> bool,
+) -> Result<Vec<FollowedObject>, String> {
+    let order_id = match written {
+        None => OrderId::Sure,
+        Some(FollowDefinition::Switch(false)) => return Ok(Vec::new()),
+        Some(FollowDefinition::Switch(true)) => OrderId::Usual,
+        Some(FollowDefinition::ByOrder { order_id }) => OrderId::Named(order_id),
+    };
+    if matches!(order_id, OrderId::Named(id) if id.lookup.is_some() || id.minor_units.is_some()) {
+        return Err("order_id cannot have a lookup or minor_units".into());
+    }
+
+    let mut objects = Vec::new();
+    for (name, object) in &payloads.objects {
+        if let Some(states) = &object.states
+            && is_sent(object)
+        {
+            objects.push(FollowedObject::build(name, object, states, order_id)?);
+            for form in &object.forms {
+                objects.extend(FollowedObject::of_form(name, object, form, order_id)?);
             }
         }
-
-        if objects.is_empty() {
-            return Err(
-                "the source has no preset that defines states for the events that this effect \
-                 sends; remove the key"
-                    .into(),
-            );
-        }
-        let has_attempts = objects.iter().any(|object| object.attempt.is_some());
-        if order_id.is_some() && !has_attempts {
-            return Err(
-                "order_id needs payment attempts, and these events have none; \
-                 write follow_states = true"
-                    .into(),
-            );
-        }
-        Ok(objects)
     }
+
+    if objects.is_empty() && written.is_some() {
+        return Err(
+            "the source has no preset that defines states for the events that this effect sends; \
+             remove the key"
+                .into(),
+        );
+    }
+    let has_attempts = objects.iter().any(|object| object.attempt.is_some());
+    if matches!(order_id, OrderId::Named(_)) && !has_attempts {
+        return Err(
+            "order_id needs payment attempts, and these events have none; remove the key".into(),
+        );
+    }
+    Ok(objects)
 }
 
 /// Creates an optional value from paths as a preset writes them.
 /// There, a path that starts with a dot is a jq filter.
-fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
+pub(super) fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
     let parse = |path: &String| {
         if path.starts_with('.') {
-            ComputedValue::parse(path).map(ValuePath::Jq)
+            // `init` writes a filter on one line, and the two have to be equal.
+            let line = Vec::from_iter(path.lines().map(str::trim)).join(" ");
+            ComputedValue::parse(&line).map(ValuePath::Jq)
         } else {
             path.parse()
         }
@@ -140,7 +150,7 @@ impl FollowedObject {
         name: &str,
         object: &PayloadObject,
         states: &PayloadStates,
-        configured_order_id: Option<&ValueDefinition>,
+        order_id: OrderId<'_>,
     ) -> Result<Self, String> {
         // The user's `order_id` says which payment attempts belong together, so it replaces the
         // preset's only for an object that has attempts.
@@ -149,8 +159,8 @@ impl FollowedObject {
         // there are attempts at one order. If one is paid and the other fails later, the handlers
         // end with the paid one.
         let entity_id = [ValuePath::Field(FieldRef::Event(EventField::EntityId))];
-        let order_id = match configured_order_id {
-            Some(configured) if states.attempt.is_some() => {
+        let order_id = match order_id {
+            OrderId::Named(configured) if states.attempt.is_some() => {
                 let entity_is_order = configured.from.0 == entity_id;
                 if entity_is_order {
                     None
@@ -158,7 +168,10 @@ impl FollowedObject {
                     Some(configured.clone())
                 }
             }
-            _ => optional_preset_value(states.order_id.as_ref().or(object.key.as_ref()))?,
+            OrderId::Sure => optional_preset_value(states.sure_order_id().or(object.key.as_ref()))?,
+            OrderId::Usual | OrderId::Named(_) => {
+                optional_preset_value(states.order_id.as_ref().or(object.key.as_ref()))?
+            }
         };
 
         // `select` has no output if the condition is false, so the value is missing for any other
@@ -194,7 +207,7 @@ impl FollowedObject {
         name: &str,
         object: &PayloadObject,
         form: &PayloadForm,
-        configured_order_id: Option<&ValueDefinition>,
+        order_id: OrderId<'_>,
     ) -> Result<Option<Self>, String> {
         if form.is_other_object {
             return Ok(None);
@@ -214,7 +227,7 @@ impl FollowedObject {
         let mut object_in_form = object.clone();
         object_in_form.changed.clone_from(&form.changed);
         object_in_form.condition.clone_from(&form.condition);
-        Self::build(name, &object_in_form, &states, configured_order_id).map(Some)
+        Self::build(name, &object_in_form, &states, order_id).map(Some)
     }
 
     /// Returns whether the object's events need more than their usual sort keys.

@@ -63,7 +63,7 @@ fn is_filled_from(name: &str, column: &[ValuePath], state: &[ValuePath]) -> bool
 }
 
 /// Returns whether a column's name suggests a state, such as `status`, `order_state` or `is_paid`.
-fn is_named_like_state(column: &str) -> bool {
+pub(super) fn is_named_like_state(column: &str) -> bool {
     let name = column.to_ascii_lowercase();
     name.contains("status")
         || (name.contains("state") && !name.contains("statement"))

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use sekali_model::error::Failure;
 use sekali_order::{PlannedState, States, digest};
+use sekali_verify::PayloadStates;
 use serde::Deserialize;
 
+use super::follow::preset_value;
 use super::state_column::{blind_spot, columns_of};
 use super::value::ValueReader;
 use super::{ColumnDefinition, ValueDefinition};
@@ -19,14 +21,15 @@ const MAX_STATE_BYTES: usize = 64;
 
 /// The `states` table in the config file.
 /// [`States`] documents `order`, `paid`, `refunded` and `failed`.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StatesDefinition {
-    /// Where an event has its state.
-    state: ValueDefinition,
+    /// Where an event has its state. Without it, the preset supplies the keys that are not written.
+    state: Option<ValueDefinition>,
     /// Where an event has the id of its payment attempt, if a row can have several.
     attempt: Option<ValueDefinition>,
+    #[serde(default)]
     order: Vec<String>,
     #[serde(default)]
     paid: Vec<String>,
@@ -39,10 +42,13 @@ pub(crate) struct StatesDefinition {
     keep: Vec<String>,
     /// Whether any value that is none of the states stays, once a payment was applied to the row.
     keep_after_payment: Option<bool>,
+    /// The columns that get the status, if the states are the preset's.
+    #[serde(skip)]
+    status_columns: Vec<String>,
 }
 
 /// The validated `states` of an effect.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct StateRule {
     pub(super) state: ValueDefinition,
     attempt: Option<ValueDefinition>,
@@ -52,16 +58,49 @@ pub struct StateRule {
     /// See [`super::state_column`].
     pub(super) guarded_columns: Vec<String>,
     pub(super) keep: Vec<String>,
-    /// `None` if the file does not say, which acts like `false`.
-    pub(super) keep_after_payment: Option<bool>,
+    /// `None` if the file does not say.
+    keep_after_payment: Option<bool>,
     /// Why the guard may not work. The text follows the effect's name in a warning.
     pub(super) blind_spot: Option<String>,
 }
 
 impl StatesDefinition {
+    /// Returns whether it says where the state is, and so takes nothing from the preset.
+    pub(super) fn is_complete(&self) -> bool {
+        self.state.is_some()
+    }
+
+    pub(super) fn has_attempt(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// Fills the keys that are not written from a preset's states.
+    pub(super) fn completed(
+        self,
+        known: PayloadStates,
+        status_columns: Vec<String>,
+    ) -> Result<Self, String> {
+        let written_or =
+            |written: Vec<String>, known| if written.is_empty() { known } else { written };
+        let attempt = known
+            .attempt
+            .map(|path| preset_value(&[path]))
+            .transpose()?;
+        Ok(Self {
+            state: Some(preset_value(&known.state)?),
+            attempt: self.attempt.or(attempt),
+            order: written_or(self.order, known.order),
+            paid: written_or(self.paid, known.paid),
+            refunded: written_or(self.refunded, known.refunded),
+            failed: written_or(self.failed, known.failed),
+            status_columns,
+            ..self
+        })
+    }
+
     /// Validates the settings. `state_columns` are the columns that the effect fills from the
     /// state.
-    fn validate(&self, state_columns: &[String]) -> Result<(), String> {
+    fn validate(&self, state: &ValueDefinition, state_columns: &[String]) -> Result<(), String> {
         if self.order.is_empty() {
             return Err(
                 "states.order is empty; list the states in the order in which they can \
@@ -85,17 +124,22 @@ impl StatesDefinition {
         if state_columns.is_empty() && !self.keep.is_empty() {
             return Err(format!(
                 "states.keep needs a column that is filled from the state, but none reads {}",
-                self.state.from
+                state.from
             ));
         }
 
+        if self.keep.iter().any(|value| value == "*") && !self.paid.is_empty() {
+            let problem = "states.keep = [\"*\"] also matches an unpaid order, so no payment could \
+                replace its status; list your statuses";
+            return Err(problem.into());
+        }
         if self.keep_after_payment == Some(true) && self.paid.is_empty() {
             return Err("states.keep_after_payment needs states.paid".into());
         }
 
         let is_converted =
             |value: &ValueDefinition| value.lookup.is_some() || value.minor_units.is_some();
-        if is_converted(&self.state) || self.attempt.as_ref().is_some_and(is_converted) {
+        if is_converted(state) || self.attempt.as_ref().is_some_and(is_converted) {
             return Err(
                 "states.state and states.attempt cannot have a lookup or minor_units".into(),
             );
@@ -121,11 +165,19 @@ impl StateRule {
         config: StatesDefinition,
         columns: &BTreeMap<String, ColumnDefinition>,
     ) -> Result<Self, String> {
-        let state_columns = columns_of(&config.state, columns);
-        config.validate(&state_columns)?;
+        let state = config.state.clone().ok_or(
+            "states.state is missing, and Sekali knows no payment whose status this effect writes; \
+             write the path of the state",
+        )?;
+        let mut state_columns = columns_of(&state, columns);
+        // A column such as `status = "literal:paid"` gets the status without reading it.
+        let has_literal_status = state_columns.is_empty() && !config.status_columns.is_empty();
+        if has_literal_status {
+            state_columns.clone_from(&config.status_columns);
+        }
+        config.validate(&state, &state_columns)?;
 
         let StatesDefinition {
-            state,
             attempt,
             order,
             paid,
@@ -133,6 +185,7 @@ impl StateRule {
             failed,
             keep,
             keep_after_payment,
+            ..
         } = config;
         let states = States {
             order,
@@ -153,7 +206,11 @@ impl StateRule {
         };
 
         Ok(Self {
-            blind_spot: blind_spot(&state, &states, columns),
+            blind_spot: if has_literal_status {
+                None
+            } else {
+                blind_spot(&state, &states, columns)
+            },
             // An event may change other fields and leave the state out.
             state: ValueDefinition {
                 optional: true,
@@ -172,23 +229,30 @@ impl StateRule {
         self.attempt.is_some()
     }
 
-    /// Describes an order's column in which a second payment event would replace what the shop has
-    /// written after the first.
-    ///
-    /// `is_update` says whether the application creates the rows.
-    /// Such rows are orders, and so are rows with payment attempts.
-    pub(super) fn overwritten_value(&self, is_update: bool) -> Option<String> {
-        let column = self.guarded_columns.first()?;
-        let holds_orders = is_update || self.has_attempts();
-        let has_chosen = self.keep_after_payment.is_some() || !self.keep.is_empty();
-        if !holds_orders || has_chosen || self.states.paid.len() < 2 {
-            return None;
-        }
-        Some(format!(
-            "writes {column} for each paid state, so a second paid event, such as a settlement, \
-             can overwrite a value that your application wrote, such as shipped; write \
-             states.keep_after_payment = true, or false if only Sekali writes that column"
-        ))
+    /// Returns whether a value of the application's own stays once the row has had a payment.
+    pub(super) fn keeps_after_payment(&self) -> bool {
+        self.keep_after_payment
+            .unwrap_or(!self.states.paid.is_empty())
+    }
+
+    /// Returns whether the effect writes a payment's status, and the file does not say what happens
+    /// to the application's own statuses.
+    pub(super) fn leaves_statuses_undecided(&self) -> bool {
+        let has_decided = self.keep_after_payment.is_some() || !self.keep.is_empty();
+        !has_decided && !self.states.paid.is_empty() && !self.guarded_columns.is_empty()
+    }
+
+    /// Returns whether a value is one of the states, or a field of one, in any letter case.
+    pub(super) fn knows(&self, value: &str) -> bool {
+        let States {
+            order,
+            paid,
+            refunded,
+            failed,
+        } = &self.states;
+        let states = [order, paid, refunded, failed].into_iter().flatten();
+        let mut fields = states.flat_map(|state| state.split(':').chain([&**state]));
+        fields.any(|field| field.trim_end_matches('*').eq_ignore_ascii_case(value))
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {

@@ -252,7 +252,7 @@ impl WrittenTable {
                 guard.paid.extend_from_slice(&rule.states.paid);
                 guard.refunded.extend_from_slice(&rule.states.refunded);
                 guard.keep.extend_from_slice(&rule.keep);
-                if rule.keep_after_payment == Some(true) {
+                if rule.keeps_after_payment() {
                     guard.provider_states.get_or_insert_default();
                 }
             }

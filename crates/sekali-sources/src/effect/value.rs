@@ -357,7 +357,11 @@ impl<'r, 'a> ValueReader<'r, 'a> {
             Some(output) => output,
             None => computed.run(&self.document(), None)?.pop().flatten(),
         };
+        let item = self.item.map(|item| item.json);
         match output.as_ref().map(|text| Json::parse(text.as_bytes())) {
+            Some(Ok(Json::Null)) if computed.reads_absent_field(&self.document(), item) => {
+                Ok(FoundValue::Missing)
+            }
             Some(Ok(json)) => found(&json, converter),
             Some(Err(_)) => Err(Reason::FieldInvalid.into()),
             None => Ok(FoundValue::Missing),

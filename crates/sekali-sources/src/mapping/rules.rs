@@ -36,6 +36,7 @@ impl ActiveRules {
         let mut all = preset.rules().rules.clone();
         for rule in &mut all {
             if source_map.event_id.is_some() {
+                rule.former_event_id = None;
                 rule.event_id_suffix = None;
                 rule.delivery_id = None;
                 rule.repeats

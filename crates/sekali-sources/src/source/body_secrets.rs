@@ -5,11 +5,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use sekali_model::private::{without_secrets, without_secrets_if_present};
+use bytes::Bytes;
+use sekali_model::private::{mask_secrets, without_secrets, without_secrets_if_present};
 use sekali_verify::Preset;
 
-use super::Sources;
 use super::verification::body_secrets_of;
+use super::{Source, Sources};
 
 static OF_PRESETS: LazyLock<BTreeSet<String>> =
     LazyLock::new(|| Preset::all().flat_map(body_secrets_of).collect());
@@ -31,6 +32,16 @@ pub fn hide_body_secret<'b, 'n>(
     }
     let names: Vec<String> = OF_PRESETS.iter().chain(configured).cloned().collect();
     without_secrets_if_present(body, &names)
+}
+
+impl Source {
+    /// Returns a body as it is passed on, with its sender's secret masked.
+    pub fn masked(&self, body: Bytes) -> Bytes {
+        match mask_secrets(&body, &self.body_secrets) {
+            Cow::Borrowed(_) => body,
+            Cow::Owned(masked) => masked.into(),
+        }
+    }
 }
 
 impl Sources {

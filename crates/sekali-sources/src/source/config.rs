@@ -17,7 +17,7 @@ use sekali_model::retry::Retry;
 use sekali_order::ConfiguredTieBreakers;
 use sekali_verify::{
     AnswerForm, AnswerRules, Condition, EnvironmentMark, Handshake, Map, Pattern, Pointer, Preset,
-    Revision, Span, Unusable, ValueSources, Verb, VersionIs,
+    Revision, Scheme, Span, Unusable, ValueSources, Verb, VersionIs, signs_places,
 };
 use serde::Deserialize;
 
@@ -25,7 +25,7 @@ use super::addresses::Addresses;
 use super::api::{ApiSettings, ImportSettings, ReconcileSettings};
 use super::environment::EnvironmentSetting;
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
-use crate::effect::{Effect, EffectDefinition};
+use crate::effect::{Effect, EffectDefinition, build_effects};
 use crate::forward::{FixedHeaders, Forward, ForwardSettings};
 use crate::mapping::{ActiveRules, Mapping};
 
@@ -48,7 +48,8 @@ pub struct SourceDefinition {
     /// Set if the source says `edition = 2`. A config file has that line at its top.
     #[cfg_attr(feature = "schema", schemars(skip))]
     pub edition: Option<Edition>,
-    /// The provider's environment, live or test, whose events the source runs. All by default.
+    /// The provider's environment, live or test, whose events the source runs.
+    /// If events have a mark, the default is live.
     #[cfg_attr(
         feature = "schema",
         schemars(default, schema_with = "environment_schema")
@@ -316,13 +317,27 @@ impl SourceDefinition {
 
     /// Returns whether the replay guard is on.
     /// Turning it on is an error if the source cannot support it.
-    pub(super) fn replay_guard(&self, can_be_on: bool) -> Result<bool> {
+    pub(super) fn replay_guard(
+        &self,
+        schemes: &[Scheme],
+        mapping: &Mapping,
+        has_secrets: bool,
+    ) -> Result<bool> {
+        // The replay guard detects a signed body that is sent again under another id. So it needs a
+        // signature that covers the whole body but not the id, and one event in each body.
+        let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
+        let can_be_on =
+            covers_body && !mapping.has_batches() && !signs_places(schemes, mapping.id_places());
+        // A source without secrets sees no signature.
+        // Its guard would compare bodies alone, although their signed times differ.
+        let can_compare = has_secrets || !schemes.iter().any(Scheme::signs_time);
+
         match self.replay_guard {
             Some(true) if !can_be_on => Err(self.error(
                 "replay_guard",
                 "requires a signature that covers the whole body but not the event id",
             )),
-            wanted => Ok(wanted.unwrap_or(can_be_on)),
+            wanted => Ok(wanted.unwrap_or(can_be_on) && can_compare),
         }
     }
 
@@ -362,12 +377,19 @@ impl SourceDefinition {
     }
 
     /// Validates each effect, and adds its path to an error.
-    pub(super) fn effects(&self, rules: &ActiveRules) -> Result<Vec<Effect>> {
-        let build = |(index, effect)| match Effect::from_definition(effect) {
-            Ok(effect) => Ok(effect.with_preset_rules(rules)),
-            Err(problem) => Err(self.error(&format!("effect[{index}]"), problem)),
-        };
-        self.effect.iter().enumerate().map(build).collect()
+    pub(super) fn effects(
+        &self,
+        mapping: &Mapping,
+        preset: Option<&Preset>,
+    ) -> Result<Vec<Effect>> {
+        // Reading the preset's payloads takes time, and only rows need them.
+        let has_rows = self
+            .effect
+            .iter()
+            .any(|effect| !effect.columns().is_empty() || effect.each.is_some());
+        let payloads = mapping.payloads(preset.filter(|_| has_rows));
+        build_effects(&self.effect, mapping, &payloads)
+            .map_err(|(index, problem)| self.error(&format!("effect[{index}]"), problem))
     }
 
     /// Checks that `map` has the entity, version or time that the effects and the `order` settings

@@ -61,9 +61,18 @@ impl SourceDefinition {
             .environment_mark
             .as_ref()
             .or_else(|| preset?.rules().environment_mark.as_ref());
-        self.environment
-            .map_or(mark.and_then(|mark| mark.default), EnvironmentSetting::only)
-            .is_some()
+        match self.environment {
+            Some(written) => written.only().is_some(),
+            None => mark.is_some(),
+        }
+    }
+
+    /// Returns where an event's mark is, if the source has to read it.
+    pub(super) fn mark_places(&self) -> &[ValueSource] {
+        match &self.environment_mark {
+            Some(mark) if self.has_one_environment() => &mark.at.0,
+            _ => &[],
+        }
     }
 
     /// Fills in the preset's mark and its default environment, unless the source sets them.
@@ -74,13 +83,15 @@ impl SourceDefinition {
                 preset.and_then(|preset| preset.rules().environment_mark.clone());
         }
 
-        self.environment = self.environment.or(
-            match self.environment_mark.as_ref().and_then(|mark| mark.default) {
-                Some(Environment::Live) => Some(EnvironmentSetting::Live),
-                Some(Environment::Test) => Some(EnvironmentSetting::Test),
-                _ => None,
-            },
-        );
+        if self.environment.is_none() {
+            self.environment = self
+                .environment_mark
+                .as_ref()
+                .map(|mark| match mark.default {
+                    Some(Environment::Test) => EnvironmentSetting::Test,
+                    _ => EnvironmentSetting::Live,
+                });
+        }
 
         if self.has_one_environment() && self.environment_mark.is_none() {
             let problem = "Sekali knows no field by which this sender marks test events; name one in environment_mark, or remove the key and \
@@ -92,6 +103,12 @@ impl SourceDefinition {
 }
 
 impl Source {
+    /// Returns whether the source runs only live events although nothing in its settings says so.
+    pub fn is_live_by_default(&self) -> bool {
+        let mark = self.mapping.environment_mark.as_ref();
+        !self.has_written_environment && mark.is_some_and(|mark| mark.default.is_none())
+    }
+
     /// Returns the only environment whose events the source runs, or `None` if it runs all.
     pub fn only_environment(&self) -> Option<Environment> {
         self.environment?.only()
@@ -100,11 +117,23 @@ impl Source {
     /// Returns the environment that a stored event is marked with.
     pub fn environment_of(&self, event: &ClaimedEvent) -> Option<Environment> {
         self.mapping.environment_mark.as_ref()?;
-        let body = event.body.clone()?;
-        self.mapping
-            .look(&headers::read(&event.headers), &body, |lookup| {
-                self.read_environment(&lookup, event.context.as_deref())
-            })
+        self.environment_in(
+            &event.headers,
+            event.body.as_ref()?,
+            event.context.as_deref(),
+        )
+    }
+
+    /// Returns the environment that the parts of a stored payload are marked with.
+    pub fn environment_in(
+        &self,
+        headers: &str,
+        body: &Bytes,
+        context: Option<&str>,
+    ) -> Option<Environment> {
+        self.mapping.look(&headers::read(headers), body, |lookup| {
+            self.read_environment(&lookup, context)
+        })
     }
 
     /// Reads an event's mark. `context` has the stored values from outside of its batch element.
@@ -154,8 +183,13 @@ impl Source {
     /// Formats the reason why an event of another environment runs nothing.
     pub fn explain_exclusion(&self, environment: Environment) -> String {
         let only = self.only_environment().unwrap_or(environment);
+        let default = if self.is_live_by_default() {
+            ", which is the default; to develop with test keys, write environment = \"test\""
+        } else {
+            ""
+        };
         format!(
-            "a {environment} event runs nothing, because source {} has environment = \"{only}\"",
+            "a {environment} event runs nothing, because source {} has environment = \"{only}\"{default}",
             self.id
         )
     }

@@ -99,9 +99,29 @@ pub enum NoticeKind {
 }
 
 impl SourceDefinition {
-    /// Returns whether the source has `fetch = true`.
+    /// Returns whether the source fetches objects. If its provider does not sign an event's state,
+    /// that is the default as soon as there is an API key.
     pub fn fetches(&self) -> bool {
-        self.fetch.or_else(|| self.api.as_ref()?.fetch) == Some(true)
+        self.written_fetch().unwrap_or_else(|| {
+            self.api.is_some()
+                && self
+                    .described_objects()
+                    .is_ok_and(|objects| objects.confirms())
+        })
+    }
+
+    pub(super) fn believes_unsigned_state(&self, objects: &ObjectApi) -> bool {
+        objects.confirms() && self.written_fetch().is_none() && self.api.is_none()
+    }
+
+    fn written_fetch(&self) -> Option<bool> {
+        self.fetch.or_else(|| self.api.as_ref()?.fetch)
+    }
+
+    fn described_objects(&self) -> Result<ObjectApi> {
+        let overrides = self.api.as_ref().and_then(|api| api.read.as_ref());
+        ObjectApi::of(self.preset.as_deref(), overrides)
+            .map_err(|problem| self.error("api.read", problem))
     }
 
     /// Returns the description of the provider's event log, if there is one.
@@ -114,8 +134,7 @@ impl SourceDefinition {
     /// Call this before the preset's map is merged into the source's.
     pub(super) fn objects(&self) -> Result<ObjectApi> {
         let overrides = self.api.as_ref().and_then(|api| api.read.as_ref());
-        let objects = ObjectApi::of(self.preset.as_deref(), overrides)
-            .map_err(|problem| self.error("api.read", problem))?;
+        let objects = self.described_objects()?;
 
         // With `own_events`, a response of the API is recognized as a duplicate of its webhook by
         // the preset's event id. If the user maps another id without describing the API too, the
@@ -151,7 +170,7 @@ impl SourceDefinition {
                 "kind = \"confirm\" needs api.read.own_events"
             }
             Some(_) if self.mode == Mode::Sync => {
-                "an object is fetched after its delivery is answered, so the source cannot have mode = \"sync\""
+                "an object is fetched after its delivery is answered, so a source with mode = \"sync\" needs fetch = false"
             }
             Some(FetchRules::Bare(bare)) if bare.unsigned && self.secrets.is_empty() => {
                 self.scheme = None;
@@ -248,6 +267,11 @@ impl ObjectApi {
     pub const LEDGER_ADVICE: &str = "but a fetched object shows its current state, so two events \
         of one checkout can both say that it is paid; record each purchase under the object's id, \
         then add accept_fetched = true to the effect";
+
+    /// Returns whether a fetch confirms a state that the provider does not sign.
+    pub fn confirms(&self) -> bool {
+        matches!(self.fetch, Some(FetchRules::Confirm(_)))
+    }
 
     /// Returns whether a thin event of these types may get a fetched object.
     /// Without any pattern, all types count.

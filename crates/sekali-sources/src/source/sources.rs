@@ -96,6 +96,17 @@ impl Sources {
         &self.tables
     }
 
+    /// Fails if a source would believe a state that its provider does not sign, without saying so.
+    pub fn check_confirmation(&self) -> Result<()> {
+        let Some(source) = self.iter().find(|source| source.believes_unsigned_state) else {
+            return Ok(());
+        };
+        let problem = "the provider does not sign a payment's status, so a buyer could turn a \
+            cancellation into a payment; write api.key = \"env:NAME\" with your server key, so \
+            that the provider's API confirms each status, or fetch = false if your own code does that";
+        Err(Error::config(format!("source.{}", source.id), problem))
+    }
+
     /// Lists the risks of all effects that can be found without a database.
     pub fn risks(&self) -> Vec<Warning> {
         let of_source = |source: &Arc<Source>| {
@@ -153,7 +164,7 @@ impl Sources {
                 let problem = match effect.destination().map(|id| (id, find(id))) {
                     Some((id, None)) => format!("there is no destination with the id {id}"),
                     Some((id, Some(destination)))
-                        if destination.in_order && !source.mapping.has_entity() =>
+                        if destination.needs_entities && !source.mapping.has_entity() =>
                     {
                         format!(
                             "{id} delivers each entity's messages in order, so the source needs map.entity_id"

@@ -7,10 +7,6 @@
 //! 7, which is shop B's, and order 7 is paid. With `key.shop_id = "event:scope"` beside the id, the
 //! event finds no row.
 
-use std::sync::Arc;
-
-use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::Source;
@@ -26,54 +22,29 @@ impl Source {
             return Vec::new();
         }
 
-        let mut risks: Vec<Warning> = self
-            .effects
-            .iter()
-            .filter_map(|effect| Some(warning(effect.name(), &effect.tenant_risk()?)))
-            .collect();
+        // Sekali cannot read an application's queries, so there it can only warn.
+        let mut risks = Vec::new();
+        for effect in &self.effects {
+            match effect.tenant_risk() {
+                Some(risk) if effect.reaches_application() => {
+                    risks.push(tenant_warning(effect.name(), &risk).unsure());
+                }
+                Some(risk) => risks.push(tenant_warning(effect.name(), &risk)),
+                None => {}
+            }
+        }
         if self.forward.is_some() {
-            risks.push(warning(FORWARD, Effect::APPLICATION_RISK));
+            risks.push(tenant_warning(FORWARD, Effect::APPLICATION_RISK).unsure());
         }
         risks
     }
 }
 
-fn warning(effect: &str, risk: &str) -> Warning {
+/// Creates the error about an effect. `risk` says how it can reach another tenant's data.
+pub(crate) fn tenant_warning(effect: &str, risk: &str) -> Warning {
     let message = format!(
         "{effect}: a tenant can sign any body, even one that contains another tenant's ids, and \
          {risk}"
     );
     Warning::new(WarningCode::UncheckedTenant, message).about(effect)
-}
-
-/// Finds the lists whose rows are identified without the tenant, although `parent` has it.
-///
-/// Only the table shows that. With `unique (sku)`, an event of one tenant would move another's row
-/// to its own parent.
-#[derive(Debug)]
-pub struct FindListsWithoutTenant(pub Arc<Source>);
-
-impl Transaction for FindListsWithoutTenant {
-    type Output = Vec<Warning>;
-    const STEP: &'static str = "read the unique indexes of lists";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>> {
-        let mut risks = Vec::new();
-        for effect in &self.0.effects {
-            if let Some(list) = effect.list()
-                && effect.tenant_risk().is_none()
-                && !list
-                    .rows(conn)
-                    .await
-                    .step(Self::STEP)?
-                    .upsert
-                    .key
-                    .has_tenant()
-            {
-                let risk = "the table's unique index lacks the tenant; replace it by one on the columns of parent and key";
-                risks.push(warning(effect.name(), risk).of_source(&self.0.id));
-            }
-        }
-        Ok(risks)
-    }
 }

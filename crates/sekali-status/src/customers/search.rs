@@ -168,7 +168,7 @@ impl Viewer {
         let mut is_match = has_id(&customer) || has_address(body);
         // Hiding values is slow, so it is done only for the few bodies that match.
         if is_match {
-            let shown = self.shown_body(&event.source, body);
+            let shown = self.searched_body(&event.source, body);
             customer
                 .take_if(|customer| !self.may_see_id(source, &customer.id, &event.headers, &shown));
             is_match = has_id(&customer) || has_address(&shown);

@@ -199,8 +199,8 @@ impl ApplicationGroup<'_> {
             ProblemKind::HandlerWritesBeside,
             found.map(|item| (item.handler, item.at)),
             "these handlers write outside their event's transaction",
-            "such a write is not rolled back if the event fails, so a retry repeats it; turn on \
-             the library's option `strict`",
+            "such a write is not rolled back if the event fails, so a retry repeats it; upgrade \
+             the library, and remove its option `strict` if that is false",
         )
     }
 

@@ -682,12 +682,12 @@ problems! {
         reported_after: "2 s",
         subject: Destination,
         link: "/destinations#handlers",
-        remedy: "Make the handler write through the event's transaction, and turn on the library's \
-            option `strict`, which prevents such writes.\n\n\
+        remedy: "Make the handler write through the event's transaction, and upgrade the library, \
+            which then prevents such writes unless its option `strict` is false.\n\n\
             If the write can safely happen twice, run `sekali destinations dismiss DESTINATION \
             NAME`. Sekali then never reports such writes for that handler again.",
-        rule: "One such write begins the problem. It ends when you turn on `strict` or remove the \
-            handler. It also ends when the handler runs again at least an hour after its last such \
+        rule: "One such write begins the problem. It ends when the library is strict, or you remove \
+            the handler. It also ends when the handler runs again at least an hour after its last such \
             write.",
         dismissal: DismissalRule::Handlers,
     }
@@ -713,32 +713,26 @@ problems! {
         reported_after: "immediately",
         subject: Source,
         link: "/sources#source-{subject}",
-        remedy: "Once every node has loaded the new config file, run `sekali rebuild TABLE \
-            --order-only`. That restores the order, and changes none of your rows.\n\n\
-            If you accept the risk, run `sekali sources dismiss SOURCE order_lost`. `sekali check` \
-            then also stops warning about this loss.",
+        remedy: "The server restores the order when it loads the new config file, which takes a \
+            while for a large table. If its log says that this has failed, run `sekali rebuild \
+            TABLE --order-only`, which changes none of your rows.\n\n\
+            If you accept the risk, run `sekali sources dismiss SOURCE order_lost`.",
         rule: "A table, key, list or column counts as renamed if it is new in a source's effects, \
             already has values, and another one is gone. The problem ends with the rebuild.",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }
     WrongUnits {
-        means: "Sekali has written an amount in minor units, such as cents, to a column with \
-            decimals. That usually happens after a migration has changed the column's type.",
-        reported_after: "10 s",
+        means: "Before an upgrade, Sekali has written an amount in minor units, such as cents, to a \
+            column with decimals.",
+        reported_after: "immediately",
         subject: Source,
         link: "/sources#source-{subject}",
-        remedy: "`sekali status` names the column, and says how to correct the effect. Correct it, \
-            and run `sekali reload`. The rows that were already written are still wrong, so \
-            correct them with `sekali rebuild TABLE`. A rebuild also overwrites what your \
-            application has written to mapped columns, so add `--dry-run` to see first what would \
-            change.\n\n\
-            If the column is meant to hold minor units, accept the warning `wrong_units`, or run \
-            `sekali sources dismiss SOURCE wrong_units`.",
-        rule: "Every 10 seconds, a node checks the tables that it has written. The problem ends \
-            when you have corrected the effect, and have then rebuilt or imported the table. \
-            Correcting the effect alone does not end it, and neither does a rebuild with \
-            `--columns` or `--until`.",
+        remedy: "Correct the effect as `sekali status` says, and then correct the rows with \
+            `sekali rebuild TABLE`.\n\n\
+            If the column is meant to hold minor units, accept `wrong_units` for that effect.",
+        rule: "The problem ends when you have corrected the effect, and have then rebuilt or \
+            imported the table. A rebuild with `--columns` or `--until` does not end it.",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
     }

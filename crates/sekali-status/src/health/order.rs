@@ -6,7 +6,6 @@ use std::sync::Arc;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::text::shell_word;
-use sekali_model::warning::{Warning, WarningCode};
 use sekali_sources::Sources;
 
 use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
@@ -17,7 +16,8 @@ use crate::watch::event_types::{Dismissal, ReadDismissed};
 #[derive(Clone, Debug)]
 pub struct LostOrder {
     source: Arc<str>,
-    table: String,
+    /// The table, as the effects name it.
+    pub table: String,
     parts: Vec<OrderedName>,
 }
 
@@ -50,12 +50,6 @@ impl LostOrder {
         Ok(lost.collect())
     }
 
-    /// Returns the warning that `check` and `reload` print.
-    pub fn warning(&self) -> Warning {
-        let message = format!("{}; {}", self.text(), advice(&[self]));
-        Warning::new(WarningCode::OrderLost, message).of_source(&self.source)
-    }
-
     fn text(&self) -> String {
         let parts = BTreeSet::from_iter(self.parts.iter().map(|part| match part.kind {
             NameKind::Key | NameKind::Statements => "its rows".to_owned(),
@@ -83,8 +77,8 @@ fn dismissal(table: &str, OrderedName { kind, name, .. }: &OrderedName) -> Dismi
 fn advice(tables: &[&LostOrder]) -> String {
     let steps = tables.iter().map(|lost| {
         format!(
-            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, which \
-             restores the order and changes none of your rows",
+            "The server is restoring it. If this lasts, run `sekali rebuild {} --order-only`, which \
+             changes none of your rows",
             shell_word(&lost.table)
         )
     });

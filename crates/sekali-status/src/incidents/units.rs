@@ -1,14 +1,14 @@
-//! Records the columns that have been written with an amount in the wrong unit.
+//! Keeps imports and rebuilds from writing an amount in the wrong unit, and remembers the columns
+//! that have such amounts.
 //!
-//! A corrected configuration does not correct the rows. So the record stays until they were written
-//! again as a whole, by a rebuild or an import.
+//! A corrected configuration does not correct the rows. So a stored column stays until its rows
+//! were written again as a whole, by a rebuild or an import.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sekali_db::error::Result;
+use sekali_db::error::{Error, Result};
 use sekali_db::{Store, UnitCheck, WrongUnit, is_same_table};
-use sekali_model::warning::Warning;
+use sekali_model::warning::{Accepted, Warning};
 use sekali_sources::Source;
 use serde::{Deserialize, Serialize};
 
@@ -23,8 +23,6 @@ pub(crate) struct WrongColumn {
     pub(crate) since: i64,
     /// When they last began. A dismissal does not cover those that begin again later.
     pub(crate) began_at: i64,
-    /// Whether the column's type was changed back since.
-    is_corrected: bool,
 }
 
 /// Checks the units of one source's writes.
@@ -33,10 +31,6 @@ pub struct UnitWatch {
     source: Arc<str>,
     /// Each check, after the name of its effect.
     checks: Vec<(String, UnitCheck)>,
-    /// The wrong columns of each check, by its index, as this process has last recorded them.
-    recorded: BTreeMap<usize, Vec<String>>,
-    /// The indexes of the checks that are due, because their tables were written.
-    due: BTreeSet<usize>,
 }
 
 impl UnitWatch {
@@ -50,14 +44,7 @@ impl UnitWatch {
         Self {
             source: source.id.clone(),
             checks: checks.collect(),
-            recorded: BTreeMap::new(),
-            due: BTreeSet::new(),
         }
-    }
-
-    /// Returns whether the source writes no amount that could have the wrong unit.
-    pub fn is_empty(&self) -> bool {
-        self.checks.is_empty()
     }
 
     /// Warns about each column that would get the wrong unit now.
@@ -74,29 +61,12 @@ impl UnitWatch {
         Ok(warnings)
     }
 
-    /// Checks the tables that this process has written since the last call, and records what it
-    /// finds.
-    pub async fn record_written(&mut self, store: &Store) -> Result<()> {
-        for (index, (effect, check)) in self.checks.iter().enumerate() {
-            // A check stays due until it has succeeded.
-            self.due.extend(check.take_written().then_some(index));
-            if !self.due.contains(&index) {
-                continue;
-            }
-
-            let wrong = store.read(check.clone()).await?;
-            let columns = Vec::from_iter(wrong.iter().map(|one| one.column.clone()));
-            if self.recorded.get(&index) != Some(&columns) {
-                let (effect, now_ms) = (effect.clone(), store.clock().now_ms());
-                update(store, &self.source, move |stored| {
-                    note_write(stored, &effect, &wrong, now_ms)
-                })
-                .await?;
-                self.recorded.insert(index, columns);
-            }
-            self.due.remove(&index);
-        }
-        Ok(())
+    /// Fails if a column would get the wrong unit now.
+    pub async fn enforce(&self, store: &Store) -> Result<()> {
+        let errors = Accepted::default().enforce(self.warnings(store).await?);
+        errors
+            .map(drop)
+            .map_err(|problem| Error::Conflict { problem })
     }
 
     /// Forgets the columns of the tables that were written again as a whole, unless they are still
@@ -111,8 +81,11 @@ impl UnitWatch {
         repaired.retain(|own| {
             is_rewritten(&own.table) && !still_wrong.iter().any(|wrong| own.is(wrong))
         });
-        update(store, &self.source, move |stored| {
-            stored.retain(|own| !repaired.contains(own))
+        if repaired.is_empty() {
+            return Ok(());
+        }
+        super::update(store, &self.source, move |stored| {
+            stored.wrong_units.retain(|own| !repaired.contains(own))
         })
         .await
     }
@@ -124,50 +97,10 @@ impl WrongColumn {
     }
 }
 
-/// Notes that an effect has run, and which of its columns got the wrong unit.
-fn note_write(stored: &mut Vec<WrongColumn>, effect: &str, wrong: &[WrongUnit], now_ms: i64) {
-    for own in stored.iter_mut().filter(|own| own.effect == effect) {
-        let is_wrong = wrong.iter().any(|one| own.is(one));
-        if is_wrong && own.is_corrected {
-            own.began_at = now_ms;
-        }
-        own.is_corrected = !is_wrong;
-    }
-
-    for one in wrong {
-        if !stored.iter().any(|own| own.effect == effect && own.is(one)) {
-            stored.push(WrongColumn {
-                table: one.table.clone(),
-                column: one.column.clone(),
-                effect: effect.to_owned(),
-                message: one.message.clone(),
-                since: now_ms,
-                began_at: now_ms,
-                is_corrected: false,
-            });
-        }
-    }
-}
-
 async fn stored_columns(store: &Store, source: &str) -> Result<Vec<WrongColumn>> {
     Ok(super::read(store)
         .await?
         .remove(source)
         .unwrap_or_default()
         .wrong_units)
-}
-
-/// Changes a source's columns. It writes nothing if they would stay the same.
-async fn update(
-    store: &Store,
-    source: &str,
-    change: impl Fn(&mut Vec<WrongColumn>) + Send + Sync + 'static,
-) -> Result<()> {
-    let stored = stored_columns(store, source).await?;
-    let mut changed = stored.clone();
-    change(&mut changed);
-    if changed == stored {
-        return Ok(());
-    }
-    super::update(store, source, move |own| change(&mut own.wrong_units)).await
 }

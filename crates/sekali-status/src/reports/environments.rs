@@ -1,11 +1,10 @@
 //! Finds out whether a source's events are live or from the provider's test mode.
 //! The field that marks the environment is not stored separately, so this reads bodies.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::store::find_event;
 use sekali_model::reason::Status;
 use sekali_sources::Source;
@@ -13,37 +12,10 @@ use sekali_verify::Environment;
 
 const STEP: &str = "read the environments of events";
 
-/// How many of a source's newest events [`recent_environments`] reads.
+/// How many of a source's events [`has_run_any`] looks at.
 const MAX_RECENT: i64 = 5000;
-/// How many events one transaction reads.
+/// How many of the newest events [`GetsLiveEvents`] reads.
 const CHUNK: usize = 50;
-
-/// Counts the newest events of a source by environment.
-pub async fn recent_environments(
-    store: &Store,
-    source: &Arc<Source>,
-) -> Result<BTreeMap<Environment, usize>> {
-    let mut counts = BTreeMap::new();
-    if source.mapping.environment_mark.is_none() {
-        return Ok(counts);
-    }
-    for seqs in store
-        .read(ReadRecent {
-            source: source.id.clone(),
-            limit: MAX_RECENT,
-        })
-        .await?
-        .chunks(CHUNK)
-    {
-        for environment in store
-            .read(ReadEnvironmentMarks(source.clone(), seqs.to_vec()))
-            .await?
-        {
-            *counts.entry(environment).or_default() += 1;
-        }
-    }
-    Ok(counts)
-}
 
 /// Checks whether a source is set to `test`, and has a live event among its newest.
 pub struct GetsLiveEvents(pub Arc<Source>);

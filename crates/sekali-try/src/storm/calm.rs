@@ -26,8 +26,8 @@ const FIRST_QUIET: Duration = Duration::from_secs(1);
 const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds \
                                 and storms, even after the reset; use `sekali test` to try that \
                                 effect with the events in different orders";
-const RESETS_ENTITIES: &str = "because of follow_states, the storm resets its events' entities in \
-    Sekali's store before each round";
+const RESETS_ENTITIES: &str = "handlers follow payment states, so the storm resets its events' \
+    entities in Sekali's store before each round";
 const MAY_OVERLAP: &str = "a calm round sent the next event before Sekali had finished the \
                            previous one, so events may have overlapped; raise --within";
 

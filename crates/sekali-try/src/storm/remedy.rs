@@ -6,14 +6,14 @@ use super::cases::{DeliveryPattern, Kind, StormCase};
 use super::ending::Aftermath;
 use super::round::{AttackFault, Baseline, Player, RoundResult};
 
-const LOCK: &str = "give the handlers `lock`, with a key such as the customer's id, so that events \
-    with one key run one after another";
+const LOCK: &str = "add in SQL, or give the handlers `lock`, with the id of the row that they change, \
+    so that events with one key run one after another";
 const OVERLAP: &str = "raise `Wait` while a row that another event creates is missing, or give the \
-    handlers `lock`, with a key such as the customer's id";
+    handlers `lock`, with the id of the row that they change";
 pub(super) const STRICT: &str = "write only in the event's transaction, or in a task. Look for a \
     second client or database, another thread, a commit, or a table without transactions. In Go, \
-    use `tx`, and never the `*sql.DB`. In Python, TypeScript and PHP, set the option `strict` of \
-    Handlers, and wrap a write that is meant to survive a rollback in `outside`";
+    use `tx`, and never the `*sql.DB`. Remove the option `strict` if it is false, \
+    and wrap a write that is meant to survive a rollback in `outside`";
 
 /// The rule that a `latest` handler must follow.
 pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one \
@@ -71,9 +71,10 @@ pub(super) fn for_ending(aftermath: Aftermath, baseline: &Baseline, player: &Pla
              derive the status from those rows"
         )
     } else if baseline.has_handlers {
-        format!("send the events as messages with follow_states = true, and {ONE_HANDLER}")
+        format!("send the events as messages, without follow_states = false, and {ONE_HANDLER}")
     } else if player.sekali.is_some() {
-        "give the effect `states`, so that a paid attempt wins against the order's other attempts"
+        "give the effect `states.attempt`, so that a paid attempt wins against the order's \
+         other attempts"
             .to_owned()
     } else {
         "let a paid attempt win against the order's other attempts, whatever their times".to_owned()
@@ -128,13 +129,6 @@ fn for_order(
              {ROW_FOR_EACH} under `lock`. If a handler needs a row that another event creates, \
              raise `Wait` while it is missing"
         ));
-    }
-    if round.has_late_handler && player.follows_states() {
-        advice.push(
-            "with follow_states, `latest` skips the payment attempts that do not decide their \
-             order's status, so use `each` to keep a row for each attempt"
-                .to_owned(),
-        );
     }
 
     if advice.is_empty() {

@@ -234,9 +234,10 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
             "the effect's condition excludes the final event; remove the condition, or add an \
              effect for the other states"
         } else if subject.source.effects[effect].states().is_some() {
-            "compare the effect's `states` with those that `sekali init` writes"
+            "remove the effect's `states`, so that it gets the preset's, or correct them"
         } else if is_payment(subject, event) {
-            "add `states` to the effect, as `sekali init` writes them"
+            "if the row is an order, give the effect `states.attempt`, with the path of the \
+             payment attempt's id"
         } else {
             "another event counts as newer than the final event; check the effect's `when` and \
              `key`, the source's `map`, and whether the effect needs `states`"

@@ -37,7 +37,7 @@ pub struct EnvironmentMark {
     /// Its values in test events.
     pub test: Vec<String>,
     /// The environment of a source that does not configure one.
-    /// Without a default, such a source applies all events.
+    /// Without a default, such a source runs only live events.
     pub default: Option<Environment>,
 }
 

@@ -98,6 +98,8 @@ pub struct Payloads {
     /// A jq filter that is true for the events whose objects belong in a mirror.
     /// Without one, all do.
     pub mirror_condition: Option<String>,
+    /// Whether the events of an ordinary account lack the tenant that the preset reads.
+    pub is_tenant_optional: bool,
     /// What it means if an event lacks a field.
     pub missing: Missing,
     /// The number of decimals of each currency in which the provider's minor units differ from
@@ -286,6 +288,11 @@ pub struct PayloadStates {
     pub attempt: Option<String>,
     /// The value source that names the order, if that is not the entity.
     pub order_id: Option<String>,
+    /// Set if `order_id` may name something that many orders share, such as a customer. Attempts
+    /// are then grouped by it only if the config file asks for that.
+    pub is_order_id_unsure: bool,
+    /// The value source that surely names the order, if `order_id` is unsure.
+    pub sure_order_id: Option<String>,
     /// The states in the order in which they can follow each other.
     pub order: Vec<String>,
     /// The states in which the money has arrived, best first.
@@ -353,6 +360,17 @@ impl PayloadForm {
         }
         states.attempt = self.attempt.clone().or(states.attempt);
         Some(states)
+    }
+}
+
+impl PayloadStates {
+    /// Returns the value source that surely names the order, if that is not the entity.
+    pub fn sure_order_id(&self) -> Option<&String> {
+        if self.is_order_id_unsure {
+            self.sure_order_id.as_ref()
+        } else {
+            self.order_id.as_ref()
+        }
     }
 }
 

@@ -225,6 +225,8 @@ pub struct MapRule {
     /// Whether the event undoes an untimed event, such as a deletion, even if it is dated before
     /// that event's arrival.
     pub restores: bool,
+    /// Where the preset used to read the event id. A stored event with that id is a duplicate too.
+    pub former_event_id: Option<ValueSources>,
     /// A value that is appended to the event id, after an `@`.
     pub event_id_suffix: Option<ValueSources>,
     /// The id of the delivery, which its retries repeat.

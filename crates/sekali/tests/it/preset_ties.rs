@@ -19,6 +19,7 @@ fn table(preset: &Preset) -> String {
 [[source]]
 id = "{0}"
 preset = "{0}"
+fetch = false
 revision = 4
 scheme = "timestamped"
 secrets = ["test"]

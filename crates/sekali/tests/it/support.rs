@@ -11,6 +11,7 @@ use sekali_engine::store::Redrive;
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_model::observer::Observer;
+use sekali_model::warning::{Accepted, WarningCode};
 use sekali_sources::outbox::Destination;
 use sekali_sources::{Source, Sources};
 use sekali_status::reports::{EventHistory, EventRow, ReadDepth, ShowEvent};
@@ -263,6 +264,7 @@ impl Rig {
         let engine = Engine::start(
             store,
             EngineOptions {
+                accepted: accept_all(),
                 sources: Sources::new(sources).unwrap(),
                 retired: Vec::new(),
                 limits,
@@ -305,6 +307,7 @@ impl Rig {
 
     fn engine_options(&self, sources: Vec<Source>, retired: &[&str]) -> EngineOptions {
         EngineOptions {
+            accepted: accept_all(),
             sources: Sources::new(sources).unwrap(),
             retired: retired.iter().map(|id| (*id).to_owned()).collect(),
             limits: self.limits,
@@ -467,4 +470,10 @@ async fn open_when_released(settings: StoreSettings) -> Store {
 )]
 pub(crate) fn is_pooled() -> bool {
     std::env::var_os("SEKALI_TEST_POOLER").is_some()
+}
+
+/// Accepts every error that can be accepted, since many tests show what such a setting does.
+fn accept_all() -> Accepted {
+    let codes = Vec::from_iter(WarningCode::ALL.iter().map(ToString::to_string));
+    Accepted::parse(codes.iter().map(String::as_str)).unwrap()
 }

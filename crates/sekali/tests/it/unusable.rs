@@ -104,24 +104,7 @@ fn unusable() -> Vec<(String, Reason)> {
 }
 
 #[tokio::test]
-async fn unusable_events_are_refused_by_default() {
-    let rig = Rig::start(&docs("")).await;
-    // A NUL never costs the delivery.
-    for (body, reason) in unusable()
-        .into_iter()
-        .filter(|(body, _)| !body.contains("u0000"))
-    {
-        assert_eq!(
-            receive(&rig, body.clone()).await,
-            malformed(reason),
-            "{body:.200}"
-        );
-    }
-    assert_eq!(rig.column("select count(*) from webhook_inbox").await, "0");
-}
-
-#[tokio::test]
-async fn unusable_events_are_stored_as_dead_letters_if_configured() {
+async fn unusable_events_are_stored_as_dead_letters() {
     let rig = Rig::start(&docs("unusable = \"store\"")).await;
     let future = Reason::OccurredAtInFuture;
     for (number, (body, reason)) in unusable()

@@ -1,8 +1,8 @@
 //! Decides whether an identified event is usable, and in which state it enters the inbox.
 //!
 //! An event needs an entity, a time or a JSON body only if an effect that matches it does. If it
-//! lacks something that it needs, the source's setting `unusable` decides: `refuse` answers 400,
-//! and `store` keeps the event, usually as a dead letter.
+//! lacks something that it needs, it is stored all the same, usually as a dead letter. The source's
+//! setting `unusable` only decides whether the sender gets 400.
 
 use sekali_model::event::InitialState;
 use sekali_model::limits::MAX_HOLD_MS;
@@ -50,9 +50,8 @@ impl RequiredFields {
             |needs: fn(&Effect) -> bool| source.effects_for(fields.type_name()).any(needs);
         let json = !fields.may_be_opaque || any_effect(Effect::reads_json);
 
-        // If neither an effect nor a forward would run, refusing the event loses no work. So the
-        // strict requirements stay, and the sender learns that its event does not match the
-        // mapping.
+        // If neither an effect nor a forward would run, a 400 causes no harm. So the strict
+        // requirements stay, and the sender learns that its event does not match the mapping.
         if strict.is_unmatched && source.forward.is_none() {
             return Self { json, ..strict };
         }
@@ -85,6 +84,8 @@ pub(super) struct AdmissionVerdict {
     pub(super) state: InitialState,
     /// The field that makes the event a dead letter, if it is one.
     pub(super) fault: Option<UnusableField>,
+    /// Why the sender gets 400, if it does.
+    pub(super) refusal: Option<Reason>,
 }
 
 impl AdmissionVerdict {
@@ -92,27 +93,29 @@ impl AdmissionVerdict {
     pub(super) const DUE: Self = Self {
         state: InitialState::Due,
         fault: None,
+        refusal: None,
     };
 
     fn dead_letter(fault: UnusableField) -> Self {
         Self {
             state: InitialState::Settled(Status::DeadLetter, fault.reason),
             fault: Some(fault),
+            refusal: None,
         }
     }
 }
 
-/// Returns the state in which an event enters the inbox, or the reason to refuse it.
+/// Returns the state in which an event enters the inbox.
 ///
-/// Example: an event lacks the entity's id, which is required. With `unusable = "refuse"` it is
-/// refused. With `"store"` it becomes a dead letter if an effect matches it, and is due if none
-/// does.
+/// Example: an event lacks the entity's id, which is required. It becomes a dead letter if an
+/// effect matches it, and is due if none does. With `unusable = "refuse"`, its sender gets 400 in
+/// both cases.
 pub(super) fn decide_initial_state(
     source: &Source,
     fields: &MappedFields<'_>,
     required: RequiredFields,
     now_ms: i64,
-) -> Result<AdmissionVerdict, Reason> {
+) -> AdmissionVerdict {
     let unreadable_field = fields
         .unusable_fields
         .iter()
@@ -120,58 +123,61 @@ pub(super) fn decide_initial_state(
         .find(|fault| required.is_violated_by(fault));
     let fault = unreadable_field.or_else(|| missing_field(source, fields, required));
 
-    if let Some(fault) = fault
-        && source.unusable == Unusable::Refuse
-    {
-        // A customer can put a NUL into a text.
-        // Every retry would have it too, so that event is kept as a dead letter.
-        let is_caused_by_nul = fault.reason == Reason::FieldInvalid && fields.has_nul;
-        if !is_caused_by_nul {
-            return Err(fault.reason);
-        }
-    }
+    // A customer can put a NUL into a text. The sender is not at fault, so it gets no 400.
+    let reason = fault.map(|fault| fault.reason);
+    let is_caused_by_nul = reason == Some(Reason::FieldInvalid) && fields.has_nul;
 
+    let mut verdict = choose_state(source, fields, required, fault, now_ms);
+    if source.unusable == Unusable::Store || is_caused_by_nul {
+        verdict.refusal = None;
+    } else {
+        verdict.refusal = reason.or(verdict.refusal);
+    }
+    verdict
+}
+
+fn choose_state(
+    source: &Source,
+    fields: &MappedFields<'_>,
+    required: RequiredFields,
+    fault: Option<UnusableField>,
+    now_ms: i64,
+) -> AdmissionVerdict {
     // A body that cannot be read has no type, so "no effect matches" would hide the cause.
     if required.is_unmatched
         && required.json
         && !source.needs_raw_payload()
         && let Some(body_fault) = unreadable_body(source, fields)
     {
-        return Ok(AdmissionVerdict::dead_letter(body_fault));
+        return AdmissionVerdict::dead_letter(body_fault);
     }
 
     if let Some(fault) = fault {
         // An event that no effect matches is not worth a dead letter.
         // The worker records `no_effect` for it.
-        if required.is_unmatched && source.unusable == Unusable::Store {
-            return Ok(AdmissionVerdict::DUE);
+        if required.is_unmatched {
+            return AdmissionVerdict::DUE;
         }
-        return Ok(AdmissionVerdict::dead_letter(fault));
+        return AdmissionVerdict::dead_letter(fault);
     }
 
-    // This is a dead letter with either setting of `unusable`.
     if source.require_version && fields.version.is_none() {
         let fault = MappedKey::Version.unusable_field(Reason::VersionMissing);
-        return Ok(AdmissionVerdict::dead_letter(fault));
+        return AdmissionVerdict::dead_letter(fault);
     }
 
     check_future_time(source, fields, now_ms)
 }
 
-/// Delays or refuses an otherwise usable event if it is ordered by its time, and that is more than
+/// Delays an otherwise usable event if it is ordered by its time, and that is more than
 /// `max_future` ahead.
 ///
 /// If such an event were applied at once, every event of its entity until that time would count as
 /// older.
 ///
-/// Example: at 10:00 an event without a version arrives, stamped 12:00. With `unusable = "refuse"`
-/// it is refused. With `"store"` it waits until 12:00. No event waits for longer than
-/// [`MAX_HOLD_MS`].
-fn check_future_time(
-    source: &Source,
-    fields: &MappedFields<'_>,
-    now_ms: i64,
-) -> Result<AdmissionVerdict, Reason> {
+/// Example: at 10:00 an event without a version arrives, stamped 12:00. It waits until 12:00. No
+/// event waits for longer than [`MAX_HOLD_MS`].
+fn check_future_time(source: &Source, fields: &MappedFields<'_>, now_ms: i64) -> AdmissionVerdict {
     let ahead_ms = fields
         .occurred_at
         .map_or(0, |time_ns| (time_ns / 1_000_000).saturating_sub(now_ms));
@@ -180,18 +186,14 @@ fn check_future_time(
             .effects_for(fields.type_name())
             .any(Effect::is_ordered);
     if !is_ordered_by_time || ahead_ms <= source.mapping.max_future_ms {
-        return Ok(AdmissionVerdict::DUE);
+        return AdmissionVerdict::DUE;
     }
 
-    match source.unusable {
-        Unusable::Refuse => Err(Reason::OccurredAtInFuture),
-        Unusable::Store => {
-            let due_ms = now_ms.saturating_add(ahead_ms.min(MAX_HOLD_MS));
-            Ok(AdmissionVerdict {
-                state: InitialState::ScheduledAt(due_ms),
-                fault: None,
-            })
-        }
+    let due_ms = now_ms.saturating_add(ahead_ms.min(MAX_HOLD_MS));
+    AdmissionVerdict {
+        state: InitialState::ScheduledAt(due_ms),
+        fault: None,
+        refusal: Some(Reason::OccurredAtInFuture),
     }
 }
 

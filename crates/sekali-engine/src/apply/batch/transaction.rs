@@ -160,6 +160,9 @@ impl Transaction for Apply {
         let table_watch = &self.schema_checks.tables;
         let tables = self.schema_checks.tables_of(batch_events);
         let changes_at_start = table_watch.begin(conn, &tables).await.step(Self::STEP)?;
+        if self.schema_checks.is_unchecked(batch_events) {
+            return Ok(None);
+        }
 
         let mut events = Vec::with_capacity(batch_events.len());
         for matched in batch_events {

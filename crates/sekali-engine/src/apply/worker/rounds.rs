@@ -48,16 +48,23 @@ enum RoundOutcome {
     OrderUndecodable(Error),
     /// The transaction has waited for another session's lock, and was rolled back.
     Locked(ForeignLock),
+    /// The transaction has written nothing, because the effects have to be checked first.
+    TableChanged,
     /// Another worker has taken over the only event of the round.
     LeaseLost,
     /// Any other error, such as an unavailable database. It ends the job.
     StoreDown(Error),
 }
 
+/// The result of a round's transaction. The inner error is another session's lock, to which the
+/// transaction has given way. `None` means that a table has changed.
+type RoundResult = Result<Result<Option<BatchResult>, ForeignLock>, Error>;
+
 impl RoundOutcome {
-    fn of(result: Result<Result<BatchResult, ForeignLock>, Error>, round: &NextBatch) -> Self {
+    fn of(result: RoundResult, round: &NextBatch) -> Self {
         let error = match result {
-            Ok(Ok(committed)) => return Self::Committed(committed),
+            Ok(Ok(Some(committed))) => return Self::Committed(committed),
+            Ok(Ok(None)) => return Self::TableChanged,
             Ok(Err(lock)) => return Self::Locked(lock),
             Err(error) => blame_deferred_constraint(error),
         };
@@ -171,6 +178,14 @@ impl Worker {
                     }
                     self.hold_obstructed(remaining, leases).await;
                 }
+                RoundOutcome::TableChanged => {
+                    let store = &self.claims.store;
+                    if let Err(error) = self.schema_checks.after_change(store, batch).await {
+                        return self.back_off(&[], leases, &error).await;
+                    }
+                    self.hold_obstructed(&events[round.range.start..], leases)
+                        .await;
+                }
                 RoundOutcome::LeaseLost => {
                     self.drop_lost_lease(&batch[0].event, leases).await;
                     schedule.advance(1, Duration::ZERO);
@@ -194,8 +209,7 @@ impl Worker {
         }
     }
 
-    /// Runs a round's transaction. The inner error is another session's lock, to which the
-    /// transaction has given way.
+    /// Runs a round's transaction.
     ///
     /// If the transaction fails after one of its tables was altered, it runs again with the new
     /// column types.
@@ -204,14 +218,21 @@ impl Worker {
         events: &Arc<[MatchedEvent]>,
         round: &NextBatch,
         leases: &Mutex<Leases>,
-    ) -> Result<Result<BatchResult, ForeignLock>, Error> {
+    ) -> RoundResult {
         let store = &self.claims.store;
         loop {
             let changes_before = self.schema_checks.tables.changes();
             let transaction = self.transaction(events, round, lock_leases(leases).clone());
             let error = match store.write_unless_locked(transaction).await {
-                Ok(Ok(Some(committed))) => return Ok(Ok(committed)),
-                // The transaction has only stored the owner of a table.
+                Ok(Ok(Some(committed))) => return Ok(Ok(Some(committed))),
+                Ok(Ok(None))
+                    if self
+                        .schema_checks
+                        .is_unchecked(&events[round.range.clone()]) =>
+                {
+                    return Ok(Ok(None));
+                }
+                // The transaction has only stored the owner of a table, or has met a check.
                 Ok(Ok(None)) => continue,
                 Ok(Err(lock)) => return Ok(Err(lock)),
                 Err(error) => error,
@@ -224,7 +245,7 @@ impl Worker {
                 return Err(error);
             }
             let refresh = RefreshTables {
-                schema_checks: self.schema_checks.clone(),
+                watch: self.schema_checks.tables.clone(),
                 tables: tables.into_iter().map(str::to_owned).collect(),
             };
             let refreshed = store.read(refresh).await;

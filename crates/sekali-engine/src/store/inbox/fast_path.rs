@@ -257,6 +257,7 @@ impl FastAdmit {
         let runs_at_once =
             delivery.event.initial_state == InitialState::Due || is_synchronous(delivery);
         let is_expired = delivery.only_if_known.is_some();
+        let is_refused = delivery.event.refusal.is_some();
 
         // The statements have no column for a context, and do not look for an id with another code.
         // They look for one former id, but an id with two suffixes has two.
@@ -264,7 +265,12 @@ impl FastAdmit {
         let may_have_other_code = delivery.source.coded_types.is_some();
         let has_two_former_ids = || delivery.former_id().is_some_and(|id| id.contains('@'));
 
-        runs_at_once && !is_expired && !has_context && !may_have_other_code && !has_two_former_ids()
+        runs_at_once
+            && !is_expired
+            && !is_refused
+            && !has_context
+            && !may_have_other_code
+            && !has_two_former_ids()
     }
 
     /// Chooses the deliveries for the statement.

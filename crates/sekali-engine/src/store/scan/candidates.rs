@@ -121,7 +121,7 @@ pub async fn of_tenant(
 }
 
 /// Lists the sources in the inbox, with one index lookup for each.
-async fn all_sources(conn: &mut Conn<'_>) -> Result<Vec<String>> {
+pub(crate) async fn all_sources(conn: &mut Conn<'_>) -> Result<Vec<String>> {
     const NEXT_SOURCE: &str =
         "select source from webhook_inbox where source > ? order by source limit 1";
     let mut sources = Vec::new();

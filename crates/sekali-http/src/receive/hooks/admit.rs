@@ -61,10 +61,24 @@ impl HookRequest<'_> {
             return self.refuse(Outcome::InProgress, Reason::BeingProcessed, details);
         };
 
-        let answer = self.store_and_answer(events, only_if_known, drift_ms).await;
+        let refusal = events.iter().find_map(|event| event.refusal);
+        let answer = self
+            .store_and_answer(events, refusal, only_if_known, drift_ms)
+            .await;
         // Release before answering, so that an immediate retry does not find the lock held.
         lock.release().await;
-        answer
+
+        // A synchronous request has answered with its event's result.
+        match refusal {
+            Some(reason) if answer.status < 300 => HttpAnswer {
+                status: self.source.http_status(Outcome::Malformed),
+                outcome: Outcome::Malformed,
+                reason: Some(reason),
+                body: None,
+                ..answer
+            },
+            _ => answer,
+        }
     }
 
     /// Submits the events to admission, and waits for their commit.
@@ -72,6 +86,7 @@ impl HookRequest<'_> {
     async fn store_and_answer(
         &self,
         events: Vec<NewEvent>,
+        refusal: Option<Reason>,
         only_if_known: Option<Reason>,
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
@@ -102,6 +117,16 @@ impl HookRequest<'_> {
             && let Some(labels) = labels.pop()
         {
             return Box::pin(self.apply_and_answer(receipt, event, labels, drift_ms)).await;
+        }
+        // Metrics and the log count what the sender is told.
+        if refusal.is_some() {
+            for receipt in receipts
+                .iter_mut()
+                .filter(|receipt| receipt.outcome != Outcome::Timestamp)
+            {
+                receipt.outcome = Outcome::Malformed;
+                receipt.reason = refusal;
+            }
         }
         self.report_receipts(&receipts, &labels, drift_ms);
         self.answer_for_receipts(&receipts, labels)

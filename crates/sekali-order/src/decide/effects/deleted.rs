@@ -7,10 +7,12 @@
 //! | ------------------------------------ | ------------------------------------------------------ |
 //! | may be null                          | It gets null.                                          |
 //! | is `not null`, and the target exists | It keeps its value, and the other columns are written. |
-//! | is in the key, or there is no target | The write is left out. The event's other effects run.  |
+//! | is in the key, or there is no target | A new row is refused. Any other write is left out.     |
 //!
 //! Example: a customer is deleted, and then an event for a new invoice of that customer arrives.
-//! The invoice gets a null `customer_id`. If that column is `not null`, the invoice is not written.
+//! The invoice gets a null `customer_id`. If that column is `not null`, the event becomes a dead
+//! letter, because a payment could go unnoticed. So does an event for a ledger's statements. But if
+//! the invoice was deleted together with its customer, its later events are only left out.
 //!
 //! The table is searched first, so if the application has created the row again, the lookup finds
 //! it. All of this happens only if rows are checked first. Otherwise every lookup is assumed to
@@ -20,10 +22,12 @@ use foldhash::HashSet;
 use sekali_model::reason::Reason;
 
 use super::draft::{DraftWrite, TargetRow};
-use super::{EffectDecider, Result};
+use super::{EarlyExit, EffectDecider, Result};
+use crate::RowChange;
 use crate::decision::{IfAbsent, Replacement};
 use crate::event::{Lookup, ParentReference};
 use crate::ids::RowId;
+use crate::rules::row::RowOrigins;
 use crate::snapshot::facts::known;
 use crate::snapshot::missing::{MissingTableFact, NoDecision, for_all};
 use crate::stored::shared::SharedRow;
@@ -139,6 +143,27 @@ impl<'a, 's> EffectDecider<'a, 's> {
             status = LookupStatus::ColumnKept(lookup);
         }
         Ok(status)
+    }
+
+    /// Returns whether an upsert would insert a row that no event has written before.
+    /// An imported object does not count, since it is only a copy of what the provider still has.
+    pub(super) fn inserts_new_row(&self, row: TargetRow<'a, 's>) -> Result<bool> {
+        if row.effect.change != RowChange::Upsert || self.event.position.is_import() {
+            return Ok(false);
+        }
+        match row.id() {
+            Some(id) => Ok(self.order.peek(id)?.origins == RowOrigins::default()),
+            None => Ok(true),
+        }
+    }
+
+    /// Makes the event a dead letter, because what it reports would be stored nowhere.
+    pub(super) fn refuse_without_deleted_row(&self, table: &str) -> EarlyExit {
+        let problem = format!(
+            "it needs a row of {table} that an event has deleted; create that row again and redrive \
+             the event, or discard the event"
+        );
+        self.refuse(Reason::Constraint, &problem)
     }
 
     /// Returns the table of a list's parent if that parent is gone, and `None` otherwise.

@@ -161,6 +161,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 // It is recorded below, and ends as superseded.
                 LookupStatus::NeedsDeletedRow(_) if change == RowChange::Delete => {}
                 LookupStatus::NeedsDeletedRow(table) => {
+                    if context.list.is_none() && self.inserts_new_row(row)? {
+                        return Err(self.refuse_without_deleted_row(table));
+                    }
                     self.record_left_out_write(row, permission, context)?;
                     return Ok(RowOutcome::NeedsDeletedRow(table));
                 }

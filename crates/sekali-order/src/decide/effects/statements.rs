@@ -129,6 +129,9 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let key_lookups = plan.row.iter().flat_map(|row| &row.lookups);
         let deleted = self.lookups_of_deleted_rows(key_lookups.chain(&plan.lookups))?;
         if let Some(required) = deleted.iter().find(|lookup| !lookup.is_optional) {
+            if self.plan().order == EffectOrder::None {
+                return Err(self.refuse_without_deleted_row(required.table));
+            }
             decision.lacks_deleted_row(required.table);
             return Ok(None);
         }

@@ -7,7 +7,6 @@ use anyhow::bail;
 use sekali_db::Store;
 use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
-use sekali_model::warning::{Warning, WarningCode};
 use sekali_node::config::{ProviderSchedule, ProviderSource};
 use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_status::findings::ProviderJob;
@@ -24,6 +23,7 @@ const MONTH: Duration = Duration::from_hours(30 * 24);
 pub(super) async fn check(
     provider: &ProviderSource<'_>,
     store: &Store,
+    awaits_setup: bool,
     report: &mut CheckReport,
 ) -> anyhow::Result<()> {
     let ProviderSource {
@@ -31,27 +31,6 @@ pub(super) async fn check(
     } = provider;
     if settings.fetches() {
         check_handlers(provider, store, report).await?;
-    }
-
-    let mut warn =
-        |code, message: &str| report.warn(vec![Warning::new(code, message).of_source(&source.id)]);
-    let has_other_effects =
-        source.effects.len() > source.importing_effects().count() || source.forward().is_some();
-    if provider.start().is_none() && has_other_effects {
-        if matches!(source.fetch(), Some(FetchRules::Bare(_))) {
-            warn(
-                WarningCode::NoStart,
-                "a notification about a payment that your previous system has handled would count \
-                 that payment again; set reconcile.start to the time when Sekali took over",
-            );
-        } else if source.objects.own_events.is_some() && settings.import.is_some() {
-            warn(
-                WarningCode::NoStart,
-                "if an import finds a payment whose notification was lost, it only updates rows, \
-                 and runs no sql effect and no handler, because it cannot tell new payments from \
-                 old ones; set reconcile.start to the time when Sekali took over",
-            );
-        }
     }
 
     for schedule in provider.schedules()? {
@@ -73,11 +52,12 @@ pub(super) async fn check(
                 } else {
                     "import"
                 };
-                (
-                    what,
-                    importer.estimate_requests(store, job).await?.max(1),
-                    every,
-                )
+                let requests = match importer.estimate_requests(store, job).await {
+                    // `store.setup` may still have to create the table.
+                    Err(_) if awaits_setup => 1,
+                    estimate => estimate?.max(1),
+                };
+                (what, requests, every)
             }
             ProviderSchedule::FirstImport(_) | ProviderSchedule::Endpoint(..) => continue,
         };
@@ -93,7 +73,7 @@ pub(super) async fn check(
 }
 
 /// Fails if a handler that runs for each event handles a type whose objects are fetched, but the
-/// effect that feeds the handler does not accept fetched objects. Warns of a handler's type that no
+/// effect that feeds the handler does not accept fetched objects. Notes a handler's type that no
 /// thin event has.
 async fn check_handlers(
     provider: &ProviderSource<'_>,
@@ -107,13 +87,10 @@ async fn check_handlers(
     for (to, handler) in registrations(store, source).await.unwrap_or_default() {
         for pattern in &handler.types {
             if let Some(problem) = source.thin_misspelling(pattern) {
-                let message = format!(
-                    "handler {} of {to} handles {pattern}, {problem}",
-                    handler.name
-                );
-                report.warn(vec![
-                    Warning::new(WarningCode::ThinType, message).of_source(&source.id),
-                ]);
+                report.line(&format!(
+                    "source {}: handler {} of {to} handles {pattern}, {problem}",
+                    source.id, handler.name
+                ));
             }
         }
 

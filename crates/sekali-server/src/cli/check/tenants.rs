@@ -1,4 +1,4 @@
-//! Tries a source's `secrets_query`, and checks the tables in which its tenants must stay apart.
+//! Tries a source's `secrets_query`.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use sekali_db::Store;
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_model::text::counted;
 use sekali_node::config::Config;
-use sekali_sources::{FindListsWithoutTenant, Source};
+use sekali_sources::Source;
 
 use super::CheckReport;
 
@@ -20,7 +20,7 @@ pub(super) async fn check(
     report: &mut CheckReport,
 ) -> anyhow::Result<()> {
     match TenantSecrets::read_if_configured(store, source).await {
-        Ok(None) => return Ok(()),
+        Ok(None) => {}
         Ok(Some(secrets)) => report.line(&format!("  {}", describe(&secrets))),
         Err(error) if awaits_setup => {
             let error = anyhow::Error::new(config.placed(error));
@@ -30,10 +30,6 @@ pub(super) async fn check(
         }
         Err(error) => return Err(config.placed(error).into()),
     }
-
-    // An error is ignored, because `store.setup` may still have to create the tables.
-    let lists = store.read(FindListsWithoutTenant(source.clone())).await;
-    report.warn(lists.unwrap_or_default());
     Ok(())
 }
 

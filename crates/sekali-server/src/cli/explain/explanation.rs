@@ -4,7 +4,7 @@
 //! generated from them. Their links are relative to those pages.
 
 use sekali_model::reason::{Detail, Outcome, Reason, Status};
-use sekali_model::warning::{Strictness, WarningCode, WarningCommand};
+use sekali_model::warning::{SearchInput, Severity, WarningCode};
 use sekali_node::config::template::{self, TemplateKey, TemplateTable};
 use sekali_status::health::{DismissalRule, DoctorLevel, ProblemKind};
 use sekali_status::reports::ResultKind;
@@ -47,7 +47,7 @@ impl Subject {
     /// Returns the words in parentheses that follow a name, above its explanation.
     pub(super) fn noun(self) -> &'static str {
         match self {
-            Self::Warning => "a warning",
+            Self::Warning => "a finding of `check`",
             Self::Problem => "a problem",
             Self::Reason => "a reason",
             Self::Detail => "a detail of a reason",
@@ -62,7 +62,7 @@ impl Subject {
     /// Returns the heading of the list of its names.
     pub(super) fn heading(self) -> &'static str {
         match self {
-            Self::Warning => "Warnings",
+            Self::Warning => "Errors and warnings",
             Self::Problem => "Problems",
             Self::Reason => "Reasons",
             Self::Detail => "Details of reasons",
@@ -143,27 +143,22 @@ pub(in crate::cli) fn codes() -> Vec<ShortCode> {
 
 fn warning(code: WarningCode) -> Explanation {
     let spec = code.spec();
-    let commands = spec.shown_by.iter();
-    let commands = commands.map(|command| format!("`{command:?}`").to_lowercase());
-
-    let fails = match spec.strict {
-        _ if !WarningCommand::Check.shows(code) => "",
-        Strictness::Always => " It fails `check --strict`.",
-        Strictness::OnlyAll => " It fails `check --strict=all`.",
+    let treatment = match (spec.severity, spec.needs) {
+        (Severity::Error, _) => "It is an error that cannot be accepted.",
+        (Severity::AcceptableError, _) => "It is an error.",
+        (Severity::ErrorIfSure, _) => "It is an error or a warning.",
+        (Severity::Warning, SearchInput::Events) => "It is a warning that only `doctor` shows.",
+        (Severity::Warning, _) => "It is a warning.",
     };
-    let accept = match code {
-        // A guess ends only when its mark is deleted.
-        _ if fails.is_empty() || code == WarningCode::Guess => String::new(),
-        _ if code.is_accepted_by_effect() => {
-            format!(" To accept it, add `\"{code}:EFFECT\"` to `check.accept`.")
-        }
-        _ => format!(" To accept it, add `\"{code}\"` to `check.accept`."),
+    let accept = if spec.severity == Severity::Error {
+        String::new()
+    } else if code.is_accepted_by_effect() {
+        format!(" To accept it, add `\"{code}:EFFECT\"` to `check.accept`.")
+    } else {
+        format!(" To accept it, add `\"{code}\"` to `check.accept`.")
     };
 
-    let shown = format!(
-        "Shown by {}.{fails}{accept}",
-        Vec::from_iter(commands).join(", ")
-    );
+    let shown = format!("{treatment}{accept}");
     let remedy = labelled("What to do", spec.remedy);
     Explanation::new(code, Subject::Warning, &[spec.meaning, &remedy, &shown])
 }

@@ -60,7 +60,7 @@ fn an_invalid_log_level_is_refused() {
 
 #[test]
 fn a_configuration_without_sources_gets_a_warning() {
-    alone(&Start::new(""), &["check"]).assert(0, "warning: no source is configured");
+    alone(&Start::new(""), &["check"]).assert(0, "no source is configured");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn check_and_doctor_print_json_even_if_they_fail() {
 
 #[test]
 fn doctor_stores_no_event_at_an_unsigned_source() {
-    let source = "[[source]]\nid = 'open'\nunsigned = true\n";
+    let source = "[[source]]\nid = 'open'\nunsigned = true\nmap.event_id = 'none'\n";
     let server = Server::start(source);
     server.reconfigure(&format!(
         "{source}public_url = '{}'\n",
@@ -99,15 +99,20 @@ fn doctor_stores_no_event_at_an_unsigned_source() {
 }
 
 #[test]
-fn strict_all_also_fails_for_newer_warnings_unless_they_are_accepted() {
-    let config = format!("{ORDERS}[store]\ndirect_url = 'sqlite:sekali.db'\n");
-    let start = Start::new(&config);
-    alone(&start, &["check", "--strict"]).assert(0, "[ignored_key]");
-    alone(&start, &["check", "--strict=all"]).assert(1, "accept = [\"ignored_key\"]");
-    alone(&start, &["check", "--strict=all", "--json"]).assert(1, "\"ok\": false");
+fn only_strict_fails_for_a_warning_unless_it_is_accepted() {
+    let config = "[[source]]\nid = 'shop'\nscheme = 'body-hmac'\nsecrets = ['env:ORDERS_SECRET']\n\
+        map = { event_id = '/id', scope = 'header:X-Shop' }\n";
+    let start = Start::new(config);
+    alone(&start, &["check"]).assert(0, "[unsigned_value]");
+    for strict in ["--strict", "--strict=all"] {
+        alone(&start, &["check", strict]).assert(1, "accept = [\"unsigned_value\"]");
+        alone(&start, &["check", strict, "--json"]).assert(1, "\"ok\": false");
+    }
     alone(&start, &["check", "--strict=some"]).assert(2, "all");
-    let accepting = Start::new(&format!("{config}[check]\naccept = ['ignored_key']"));
-    alone(&accepting, &["check", "--strict=all"]).assert(0, "can be used");
+    assert!(start.serve().log().contains("[unsigned_value]"));
+
+    let accepting = Start::new(&format!("{config}[check]\naccept = ['unsigned_value']"));
+    alone(&accepting, &["check", "--strict"]).assert(0, "can be used");
 }
 
 #[test]

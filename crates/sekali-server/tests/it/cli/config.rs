@@ -39,11 +39,11 @@ fn check_accepts_a_valid_file_and_creates_nothing() {
 }
 
 #[test]
-fn check_warns_of_effects_that_outlast_their_lease() {
+fn doctor_names_effects_that_outlast_their_lease() {
     let workers = "[worker]\nlease = \"10s\"\neffect_timeout = \"8s\"\n";
     let start = Start::new(&format!("{ORDERS}\n{workers}"));
-    let ran = alone(&start, &["check"]);
-    ran.assert(0, "warning: source orders: an effect may take 8s");
+    let ran = super::beside(&start.serve(), &["doctor"]);
+    ran.assert(0, "source orders: an effect may take 8s");
     ran.assert(0, "set worker.lease to at least 16s");
 }
 
@@ -197,6 +197,7 @@ fn init_knows_the_columns_of_a_table() {
         assert!(written.contains(line), "{line} is not in:\n{written}");
     }
     let start = start.env("GITHUB_WEBHOOK_SECRET", "a-fake-secret-of-github");
+    start.confirm_guesses("github.toml");
     alone(&start, &["check", "--config", "github.toml"]).assert(0, "can be used");
     alone(&start, &["init", "x.toml", "--preset", "gihtub"]).assert(1, "is unknown");
     alone(&start, &[&init[..], &["--table", "a;b"]].concat())

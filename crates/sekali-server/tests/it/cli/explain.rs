@@ -20,7 +20,11 @@ fn explain(arguments: &[&str]) -> Ran {
 #[test]
 fn each_kind_of_code_has_a_meaning_and_a_remedy() {
     for (name, kind, says) in [
-        ("no_unique_key", "a warning", "`create unique index`"),
+        (
+            "no_unique_key",
+            "a finding of `check`",
+            "`create unique index`",
+        ),
         ("source_silent", "a problem", "`alerts.silence`"),
         ("signature_wrong", "a reason", "`sekali verify"),
         ("waiting_for_lock", "a detail of a reason", "locked"),
@@ -129,10 +133,9 @@ fn check_and_status_show_codes_and_point_to_their_explanation() {
     const WITHOUT_ID: &str =
         "[[source]]\nid = 'shop'\nscheme = 'body-hmac'\nsecrets = ['env:SHOP']";
     let start = Start::new(WITHOUT_ID).env("SHOP", "fake-secret-of-the-shop");
-    let checked = start.succeeds(&["check"]);
+    let checked = start.fails(&["check"]);
     assert_has(&checked, " [missing_event_id]\n");
     assert_has(&checked, "`sekali explain missing_event_id`");
-    assert!(checked.ends_with("\nthe configuration can be used\n"));
 
     start.succeeds(&["migrate"]);
     let status = start.fails(&["status"]);

@@ -72,7 +72,7 @@ fn a_pipe_with_a_writer_is_read() {
             .command(&["check", "--config", "/dev/stdin"])
             .stdin(Stdio::piped()),
     );
-    let config = "server = { listen = '127.0.0.1:0', internal_listen = '127.0.0.1:0' }\nsource = [{ id = 'piped', unsigned = true }]";
+    let config = "server = { listen = '127.0.0.1:0', internal_listen = '127.0.0.1:0' }\nsource = [{ id = 'piped', unsigned = true, map.event_id = 'none' }]";
     write!(check.0.stdin.take().unwrap(), "{config}").unwrap();
     ended(check).assert(0, "source piped");
 }
@@ -89,7 +89,7 @@ fn a_reload_that_reads_nothing_keeps_the_sources() {
 }
 
 #[test]
-fn a_secret_that_every_user_can_change_is_a_warning() {
+fn a_secret_that_every_user_can_change_is_an_error() {
     let start = with_files();
     let chmod = |name: &str, mode| {
         set_permissions(start.folder.path().join(name), Permissions::from_mode(mode)).unwrap()
@@ -100,13 +100,10 @@ fn a_secret_that_every_user_can_change_is_a_warning() {
         (".", 0o777, 0o1777),
     ] {
         chmod(name, open);
-        alone(&start, &["check"]).assert(0, "chmod o-w");
-        alone(&start, &["check", "--strict"]).assert(1, "writable_secret");
+        alone(&start, &["check"]).assert(1, "chmod o-w");
         chmod(name, safe);
         start.succeeds(&["check", "--strict"]);
     }
     chmod("secret", 0o666);
-    let server = start.serve();
-    assert_has(&server.log(), "chmod o-w");
-    assert_has(&server.start.succeeds(&["doctor"]), "chmod o-w");
+    assert_has(&start.refusal(), "chmod o-w");
 }

@@ -23,9 +23,8 @@ fn start(lines: &[&str]) -> Start {
 
 /// Returns the messages of the warnings with this code.
 fn warnings(start: &Start, code: &str) -> Vec<String> {
-    let output = start.command(&["check", "--strict", "--json"]).output();
+    let output = start.command(&["check", "--json"]).output();
     let report: Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
-    assert_eq!(report["ok"], true, "the file still passes: {report:#}");
     let all = report["warnings"].as_array().unwrap().iter();
     all.filter(|warning| warning["code"] == code)
         .map(|warning| warning["message"].as_str().unwrap().to_owned())
@@ -53,9 +52,9 @@ fn check(lines: &[&str]) -> String {
 }
 
 #[test]
-fn only_strict_all_fails_and_the_warning_can_be_accepted() {
+fn it_is_an_error_that_can_be_accepted() {
     let file = [SOURCE, "tolerance = '1m' # ignored", HMAC];
-    let said = start(&file).fails(&["check", "--strict=all"]);
+    let said = start(&file).fails(&["check"]);
     assert_has(
         &said,
         "source.s.tolerance has no effect, because the source's scheme has no signed `time`",
@@ -177,10 +176,6 @@ fn a_source_key_needs_the_key_that_it_refines() {
         ("answer.in_progress = 409", "mode = 'sync'"),
         ("equal_version = 'tie_break'", "map.version = '/v'"),
         ("tie = 'arrival'", "map.entity_id = '/order'"),
-        (
-            "environment_mark = { at = '/mode', live = ['live'], test = ['test'] }",
-            "environment = 'live'",
-        ),
         (
             "order.gap_wait = '1m'",
             "order.contiguous = true\nmap.version = '/v'\nmap.entity_id = '/order'",

@@ -129,7 +129,7 @@ fn a_new_column_is_filled_from_old_events() {
         "create table orders_new (entity_id text primary key, status text, occurred text, version bigint, last_event_id text)",
     );
     let columns = "columns = { status";
-    let more = "columns = { occurred = { from = \"/occurred_at\", optional = true }, status";
+    let more = "columns = { occurred = { from = \"/occurred_at\", missing = \"null\" }, status";
     let config = ORDERS.replacen(columns, more, 1);
     // The new effect needs the column, so it is in both until the swap.
     server.edit("alter table orders add column occurred text");
@@ -155,7 +155,7 @@ fn a_new_column_is_filled_from_old_events() {
     assert!(occurred("orders").starts_with("2026"));
     assert_eq!(occurred("orders_old"), "- -");
     server.edit("update orders set status = 'broken'");
-    beside(&server, &["rebuild", "orders"]).assert(0, "the rows of 2 entities");
+    beside(&server, &["rebuild", "orders", "--yes"]).assert(0, "the rows of 2 entities");
     assert_eq!(
         server.column("select status from orders", &[]),
         ["paid", "paid"]

@@ -100,7 +100,7 @@ fn columns_fills_only_those_and_every_rebuild_says_what_it_changed(store: &TestS
         &shop.succeeds("rebuild sales --into fresh"),
         "fresh, compared with sales: 1 row was created, 1 changed, 1 deleted",
     );
-    let all = shop.json("rebuild sales");
+    let all = shop.json("rebuild sales --yes");
     assert_eq!(
         all["created"],
         json!({ "count": 1, "examples": ["id = \"b\""] })
@@ -114,7 +114,7 @@ fn columns_fills_only_those_and_every_rebuild_says_what_it_changed(store: &TestS
         json!({ "status": { "count": 1, "examples": ["id = \"a\": \"SHIPPED\" → \"PAID\""] } })
     );
     assert_has(
-        &shop.succeeds("rebuild sales"),
+        &shop.succeeds("rebuild sales --yes"),
         "0 rows were created, 0 changed, 0 deleted",
     );
 }
@@ -124,7 +124,7 @@ fn a_value_that_is_no_text_does_not_stop_a_rebuild() {
     let store = TestStore::sqlite();
     let shop = with_new_column(&store);
     store.run("update sales set status = x'ff'");
-    assert_has(&shop.succeeds("rebuild sales"), "column status: 1");
+    assert_has(&shop.succeeds("rebuild sales --yes"), "column status: 1");
 }
 
 #[test]
@@ -146,6 +146,7 @@ fn ask_changes_rows_only_after_a_yes() {
 pub(super) const ITEMS: &str = r#"
 [[source.effect]]
 kind = "upsert"
+# accept: unknown_parent
 table = "items"
 each = "/list"
 parent.cart = "/id"
@@ -175,10 +176,7 @@ fn rows_that_no_list_knows_are_named(store: &TestStore) {
         assert_has(&said, "delete_unknown = true");
     }
     shop.succeeds("status");
-    shop.edit_config(
-        "[[source]]",
-        "[check]\naccept = [\"unknown_rows\"]\n[[source]]",
-    );
+    shop.edit_config("[[source]]", "# accept: unknown_rows\n[[source]]");
     assert!(!shop.succeeds("doctor").contains("unknown_rows"));
 }
 

@@ -41,19 +41,15 @@ fn cancelled_user(store: &TestStore) -> Shop<'_> {
 }
 
 impl Shop<'_> {
-    /// Loads the edited file, and expects every command to name the loss and its repair.
+    /// Expects `status` to name the loss that the edited file means.
     #[track_caller]
     fn assert_lost(&self, table: &str, part: &str) {
-        let checked = self.succeeds("check");
-        assert_has(&checked, "[order_lost]");
-        let status = self.succeeds("reload") + "\0" + &self.fails("status");
-        for said in status.split('\0').chain([&*checked]) {
-            assert_has(
-                said,
-                &format!("table {table} has lost the stored order of {part},"),
-            );
-            assert_has(said, &format!("`sekali rebuild {table} --order-only`"));
-        }
+        let said = self.fails("status");
+        assert_has(
+            &said,
+            &format!("table {table} has lost the stored order of {part},"),
+        );
+        assert_has(&said, &format!("`sekali rebuild {table} --order-only`"));
     }
 
     #[track_caller]
@@ -62,18 +58,18 @@ impl Shop<'_> {
         assert!(!said.contains("lost the stored order"), "{said}");
     }
 
-    /// Restores the order of a table, and expects its rows to stay as they are.
+    /// Loads the edited file, which restores the order of a table, and expects its rows to stay as
+    /// they are.
     #[track_caller]
-    fn repair(&self, table: &str) -> String {
+    fn repair(&self, table: &str) {
         let rows = || {
             self.store
                 .query(&format!("select * from {table} order by 1, 2"))
         };
         let before = rows();
-        let said = self.succeeds(&format!("rebuild {table} --order-only"));
+        self.succeeds("reload");
         assert_eq!(rows(), before);
         self.assert_nothing_is_lost();
-        said
     }
 
     /// Sends an older event of another subscription, and returns the user's status.
@@ -110,19 +106,13 @@ fn a_renamed_key_gets_its_order_back() {
 }
 
 #[test]
-fn a_late_event_that_has_won_does_not_end_the_problem() {
+fn the_order_is_back_before_the_first_event_after_a_reload() {
     let store = TestStore::sqlite();
     let shop = cancelled_user(&store);
     store.run("alter table users rename column status to plan");
     shop.edit_config("columns.status", "columns.plan");
     shop.succeeds("reload");
-    assert_eq!(shop.after_late_event("select plan from users"), "active");
-    shop.assert_lost("users", "the column plan");
-    shop.repair("users");
-    assert_has(
-        &shop.succeeds("rebuild users --dry-run"),
-        "\"active\" → \"canceled\"",
-    );
+    assert_eq!(shop.after_late_event("select plan from users"), "canceled");
 }
 
 #[test]
@@ -209,12 +199,7 @@ fn a_list_with_a_renamed_parent_gets_its_rows_back(store: &TestStore) {
     store.run("alter table items rename column cart to basket");
     shop.edit_config("parent.cart", "parent.basket");
     shop.assert_lost("items", "its lists and the column basket");
-    // This list comes before the repair, and cannot know of `y`.
-    shop.send("c2", 20, items(&["x"]));
-    assert_has(
-        &shop.repair("items"),
-        "a full rebuild runs: 1\n    sku = \"y\"",
-    );
+    shop.repair("items");
     shop.send("c1", 30, items(&["b"]));
     shop.send("c2", 30, items(&["x"]));
     assert_eq!(skus(), "b\nx");
@@ -273,8 +258,11 @@ fn what_is_dropped_or_new_is_no_rename() {
 fn a_dismissal_covers_only_the_present_loss() {
     let store = TestStore::sqlite();
     let shop = cancelled_user(&store);
+    // A node without workers restores nothing.
+    shop.stop_workers();
     let dismiss = "sources dismiss orders order_lost";
     assert_has(&shop.fails(dismiss), "has no problem order_lost");
+
     store.run("alter table users rename column status to plan");
     shop.edit_config("columns.status", "columns.plan");
     shop.succeeds("reload");
@@ -282,9 +270,12 @@ fn a_dismissal_covers_only_the_present_loss() {
     assert_eq!(verdict["problems"][0]["kind"], "order_lost");
     shop.succeeds(dismiss);
     shop.assert_nothing_is_lost();
+
     store.run("alter table users rename to people");
     shop.edit_config("users", "people");
     shop.assert_lost("people", "its rows");
+    shop.succeeds("rebuild people --order-only");
+    shop.assert_nothing_is_lost();
 }
 
 fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {

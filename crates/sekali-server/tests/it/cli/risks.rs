@@ -1,4 +1,4 @@
-//! The warnings about effects that only `check --strict=all` fails for.
+//! The errors and warnings about effects.
 
 use crate::support::{Kind, Start, TestStore, assert_has, on_each_store};
 
@@ -29,16 +29,15 @@ fn on_sqlite(preset: &str, effect: &str) -> Start {
         .env("SECRET", SECRET)
 }
 
-/// Returns the warning with this code. `--strict` must pass either way.
+/// Returns the error or the warning with this code, for which `--strict` must fail.
 fn warning(start: &Start, code: &str) -> Option<String> {
-    let printed = start.succeeds(&["check", "--strict"]);
+    let output = start.command(&["check", "--strict"]).output().unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert_has(&printed, "\ndatabase ");
     let line = printed
         .lines()
-        .find(|line| line.starts_with("warning") && line.ends_with(&format!("[{code}]")))?;
-    assert_has(
-        &start.fails(&["check", "--strict=all"]),
-        &format!("\"{code}\""),
-    );
+        .find(|line| line.contains(&format!("[{code}]")))?;
+    assert!(!output.status.success());
     Some(line.to_owned())
 }
 
@@ -98,7 +97,7 @@ fn a_statement_that_finds_its_row_by_something_else_than_its_entity_is_named() {
 fn a_transition_for_an_order_with_payment_attempts_is_named() {
     let check = |preset: &str, map: &str, keys: &str| {
         let effect = format!(
-            "{map}\n[[source.effect]]\nkind = 'transition'\nstate = '/status'\ninitial = 'new'\ntransitions.new = ['paid']\n{keys}"
+            "fetch = false\n{map}\n[[source.effect]]\nkind = 'transition'\nstate = '/status'\ninitial = 'new'\ntransitions.new = ['paid']\n{keys}"
         );
         warning(&on_sqlite(preset, &effect), "transition_ignores_attempts")
     };
@@ -155,38 +154,6 @@ fn a_merge_that_adds_under_latest_wins_is_named_on_postgres() {
         let found = warning(&start, "late_merge_skipped");
         assert_eq!(found.is_some(), warns, "{order} {value}");
     }
-}
-
-#[test]
-fn a_list_that_its_provider_cuts_short_is_named() {
-    let list = |each: &str, keys: &str| {
-        let effect = format!(
-            "[[source.effect]]\nkind = 'upsert'\ntable = 'variants'\neach = {each}\nparent.product_id = '/id'\nkey.id = 'item:/id'\n{keys}"
-        );
-        on_sqlite("shopify", &effect)
-    };
-    let message = warning(&list("'/variants'", ""), "incomplete_list").unwrap();
-    let (_, advice) = message.split_once("; write ").unwrap();
-    let advice = advice.trim_end_matches("[incomplete_list]");
-    for (each, keys, warns) in [
-        ("'/variants'", advice, false),
-        ("'/variants'", "when = ['products/*']", true),
-        ("'/variants'", "when = ['orders/*']", false),
-        ("{ jq = '.variants | map(select(.sku))' }", "", true),
-        ("'/images'", "", false),
-    ] {
-        let found = warning(&list(each, keys), "incomplete_list");
-        assert_eq!(found.is_some(), warns, "{each} {keys}");
-    }
-    assert_has(
-        &list("'/variants'", "incomplete_if = '.a =='").fails(&["check"]),
-        "incomplete_if: .a == is not a valid jq filter",
-    );
-    let row = "[[source.effect]]\nkind = 'upsert'\ntable = 'variants'\nkey.id = '/id'\nincomplete_if = 'true'";
-    assert_has(
-        &on_sqlite("shopify", row).fails(&["check"]),
-        "incomplete_if applies only with each",
-    );
 }
 
 #[test]

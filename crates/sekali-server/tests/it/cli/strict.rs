@@ -61,10 +61,15 @@ fn a_warning_can_be_accepted_for_one_effect() {
         )
     };
     let effects = adds("one") + &adds("two");
-    let accepting = |list| receiver(&format!("check.accept = [{list}]"), &effects);
+    let accepting = |list| {
+        receiver(
+            &format!("check.accept = ['unknown_type', {list}]"),
+            &effects,
+        )
+    };
     let printed = accepting("'late_event_skipped:one'").fails(&["check", "--strict"]);
     assert_has(&printed, "accepted: source shop: one");
-    assert_has(&printed, "warning: source shop: two");
+    assert_has(&printed, "error: source shop: two");
     accepting("'late_event_skipped:one', { code = 'late_event_skipped', effect = 'two' }")
         .succeeds(&["check", "--strict"]);
 }

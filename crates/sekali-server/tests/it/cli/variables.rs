@@ -93,7 +93,7 @@ fn an_unknown_environment_stops_only_the_commands_that_need_it() {
     start.succeeds(&["migrate"]);
     let unset = "source.orders.environment: the variable KIND is not set";
     alone(&start, &["check"]).assert(1, unset);
-    alone(&start, &["rebuild", "orders"]).assert(1, unset);
+    alone(&start, &["rebuild", "orders", "--yes"]).assert(1, unset);
     assert_has(&alone(&start, &["status"]).err, unset);
     assert_has(
         &start.env("KIND", "production").refusal(),

@@ -21,6 +21,7 @@ secrets = ["env:ORDERS_SECRET"]
 [[source.effect]]
 kind = "upsert"
 when = ["customer.created"]
+# accept: mixed_objects, unknown_type
 table = "customers"
 key = { id = "/data/object/id" }
 columns = { seen = "event:id" }

@@ -219,7 +219,7 @@ fn a_dismissed_dead_letter_keeps_its_body_and_leaves_the_verdict() {
         assert_has(&shown, part);
     }
     server.start.succeeds(&["events", "redrive", "--all"]);
-    server.run(&["rebuild", "orders"]);
+    server.run(&["rebuild", "orders", "--yes"]);
     assert_eq!(
         (server.status("fails"), server.writes("fails")),
         ("discarded".to_owned(), 0)

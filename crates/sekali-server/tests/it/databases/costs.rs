@@ -8,8 +8,7 @@ on_each_store! {
     doctor_estimates_the_size_from_the_stored_events;
 }
 
-const SOURCES: &str =
-    "[[source]]\nid = 'shop'\nunsigned = true\n[[source]]\nid = 'crm'\nunsigned = true\n";
+const SOURCES: &str = "[[source]]\nid = 'shop'\nunsigned = true\nmap.event_id = 'none'\n[[source]]\nid = 'crm'\nunsigned = true\nmap.event_id = 'none'\n";
 
 /// Returns `doctor`'s line about the tables, and its sizes in MB.
 fn estimate(store: &TestStore, retention: &str) -> (String, Vec<f64>) {

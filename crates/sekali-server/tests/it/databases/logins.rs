@@ -23,10 +23,10 @@ fn the_default_login_works_with_and_without_tls_on_mysql() {
     for mode in ["DISABLED", "PREFERRED", "REQUIRED", "require"] {
         // The server caches logins, and would skip the full authentication next time.
         server.sql("", "flush privileges");
-        let printed = receiver(&url.replace("disabled", mode), "").succeeds(&["check"]);
+        let printed = receiver(&url.replace("disabled", mode), "").fails(&["check"]);
         assert_has(
             &printed,
-            "warning: the server runs with innodb_doublewrite = DETECT_ONLY",
+            "error: the server runs with innodb_doublewrite = DETECT_ONLY",
         );
     }
     let verified = url.replace("disabled", "verify_ca");
@@ -35,7 +35,8 @@ fn the_default_login_works_with_and_without_tls_on_mysql() {
         "sslrootcert=FILE",
     );
     let authority = server.process().folder().join("data/ca.pem");
-    receiver(&format!("{verified}&ssl-ca={}", authority.display()), "").succeeds(&["check"]);
+    let trusting = format!("{verified}&ssl-ca={}", authority.display());
+    receiver(&trusting, "# accept: torn_pages").succeeds(&["check"]);
 }
 
 #[test]
@@ -58,7 +59,6 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
         "prefer",
         "require",
         &format!("verify-ca&sslrootcert={TLS}/ca.pem"),
-        "require&channel_binding=require",
     ] {
         with(mode).succeeds(&["check"]);
     }
@@ -66,6 +66,7 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
     for mode in [
         "disable",
         "verify-ca",
+        "require&channel_binding=require",
         &format!("verify-full&sslrootcert={TLS}/ca.pem"),
         &format!("require&sslrootcert={TLS}/ca.pem"),
     ] {
@@ -110,7 +111,7 @@ fn sslmode_behaves_as_in_libpq_on_postgres() {
             "ssl_ciphers=AES128-SHA",
         ],
     );
-    assert_has(&with("prefer").succeeds(&["check"]), "not encrypted");
+    with("prefer").succeeds(&["check"]);
     assert_has(&with("require").fails(&["check"]), "sslmode=disable");
 }
 
@@ -134,7 +135,7 @@ fn a_server_that_is_durable_in_another_way_is_accepted_on_mariadb() {
 }
 
 /// Restarts a server so that it accepts only encrypted connections.
-pub(crate) fn restart_with_tls(server: Postgres) -> Postgres {
+fn restart_with_tls(server: Postgres) -> Postgres {
     let (folder, port) = server.stop("INT");
     let install = format!(
         "cp {TLS}/server.pem server.crt && cp {TLS}/server.key.pem server.key && chmod 600 server.key && \

@@ -20,7 +20,7 @@ create table notes (n int)";
 fn doctor_warns_of_an_idle_transaction_only_if_it_blocks_vacuum_on_postgres() {
     let database = Database::borrow(Kind::Postgres, &[]);
     database.sql(AGED_SESSIONS);
-    let start = Start::new("[[source]]\nid = 'shop'\nunsigned = true\n")
+    let start = Start::new("[[source]]\nid = 'shop'\nunsigned = true\nmap.event_id = '/id'\n")
         .file("schema.sql", "select 1")
         .store(&format!("url = '{}'", database.url("postgres")));
     start.succeeds(&["migrate"]);

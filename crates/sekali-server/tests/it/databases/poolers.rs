@@ -76,10 +76,7 @@ fn a_transaction_pooler_is_recognised_before_anything_leaks() {
     let pooler = PgBouncer::start(postgres::server(), &[TRANSACTIONS]);
     let store = behind(&pooler, "");
     let receiver = store.receiver("", "");
-    assert_has(
-        &receiver.succeeds(&["check"]),
-        "store.pooler = \"transaction\"",
-    );
+    receiver.succeeds(&["check"]);
     assert_has(
         &receiver.fails(&["migrate"]),
         "store.direct_url: the schema has to be migrated",

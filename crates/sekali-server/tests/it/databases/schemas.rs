@@ -196,7 +196,7 @@ fn commands_follow_the_key_on_postgres() {
     own.succeeds(&["prune"]);
     store.run("delete from orders; delete from runs");
     assert_has(&own.fails(&test), "Sekali has received events");
-    own.succeeds(&["rebuild", "orders"]);
+    own.succeeds(&["rebuild", "orders", "--yes"]);
     assert_eq!(store.query("table orders"), "first");
     assert_has(&node(store, "").succeeds(&["events", "list"]), "first");
     let own_keys = "select event_id from webhook_inbox";

@@ -19,8 +19,8 @@ const EXAMPLES: [&str; 8] = [
 
 /// The entries that an example may have in `check.accept`.
 const HARMLESS: [&str; 4] = [
-    // The setting has no effect.
-    "unused_concurrency",
+    // Sekali deletes nothing either way.
+    "unknown_rows",
     // A log is meant to have a row for each event.
     "event_id_as_key:log",
     // No setting removes these, since Sekali cannot read an application's code.

@@ -198,7 +198,7 @@ fn a_replay_and_a_rebuild_run_nothing_else_for_that_state() {
         "all:0.00 all:4.00 latest:0.00 latest:0.00"
     );
     store.run("delete from objects");
-    shop.succeeds("rebuild objects");
+    shop.succeeds("rebuild objects --yes");
     assert_eq!(shop.rows(), "tr_a|0.00");
     assert_eq!(shop.ledger(), "tr_a");
     assert_eq!(app.requests(&shop).len(), 4);

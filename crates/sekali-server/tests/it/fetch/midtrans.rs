@@ -8,6 +8,8 @@ use crate::support::{ORDERS_SECRET, TestStore, assert_has, at_once, eventually, 
 
 const IMPORT: &str = "import shop --unfinished --yes";
 const NO_FETCH: &str = "fetch = false\n";
+/// A start after all of the transactions here.
+const LATER_START: &str = "reconcile.start = '2025-06-01T00:00:00Z'\n";
 const EVERY: &str = "import.unfinished.every = '1s'";
 const NO_SCHEDULE: &str = "# no schedule";
 
@@ -19,7 +21,7 @@ on_each_store! {
 fn start<'s>(store: &'s TestStore, more: &str) -> ApiShop<'s> {
     let effects =
         upsert("['*']", "/order_id", "/transaction_status") + &ledger("settlement", "/order_id");
-    let import = "import.write = true\nimport.unfinished.query = 'select id from unfinished'";
+    let import = "# accept: ignored_key\nimport.write = true\nimport.unfinished.query = 'select id from unfinished'";
     ApiShop::start(
         store,
         "midtrans",
@@ -177,7 +179,7 @@ fn a_forged_notification_runs_nothing_and_does_not_block_the_genuine_one() {
     shop.succeeds("events redrive --all");
     store.wait_applied();
     shop.prints("events replay --source shop --force --because test --wait");
-    shop.prints("rebuild objects");
+    shop.prints("rebuild objects --yes");
     assert_eq!(shop.events() + &shop.rows() + &shop.ledger(), "");
 
     set(&shop, settlement("a"));
@@ -234,14 +236,14 @@ fn a_passed_state_with_a_forged_time_does_not_undo_a_payment() {
         with(pending("a"), "transaction_time", "2025-09-09 09:09:09"),
     );
     assert_eq!(shop.rows(), "a|settlement");
-    shop.succeeds("rebuild objects");
+    shop.succeeds("rebuild objects --yes");
     assert_eq!(shop.rows(), "a|settlement");
 }
 
 #[test]
 fn an_old_order_that_is_right_is_recorded_with_its_own_time() {
     let store = TestStore::sqlite();
-    let shop = start(&store, NO_FETCH);
+    let shop = start(&store, &format!("{NO_FETCH}{LATER_START}"));
     store.run("insert into objects values ('open', 'pending'), ('paid', 'settlement')");
     set(&shop, pending("open"));
     set(&shop, settlement("paid"));
@@ -315,23 +317,21 @@ fn a_newer_state_is_a_further_event() {
 }
 
 #[test]
-fn without_or_before_a_start_an_import_writes_only_rows() {
-    for more in ["", "reconcile.start = '2025-06-01T00:00:00Z'\n"] {
-        let store = TestStore::sqlite();
-        let shop = start(&store, more);
-        set(&shop, pending("a"));
-        set(&shop, settlement("b"));
-        set_unfinished(&shop, &["a", "b"]);
-        shop.succeeds(IMPORT);
-        assert_eq!(shop.rows(), "a|pending b|settlement");
-        assert_eq!(shop.events() + &shop.ledger(), "");
+fn before_the_start_an_import_writes_only_rows() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, &format!("{NO_FETCH}{LATER_START}"));
+    set(&shop, pending("a"));
+    set(&shop, settlement("b"));
+    set_unfinished(&shop, &["a", "b"]);
+    shop.succeeds(IMPORT);
+    assert_eq!(shop.rows(), "a|pending b|settlement");
+    assert_eq!(shop.events() + &shop.ledger(), "");
 
-        // Its time is long before the read of `pending`.
-        notify(&shop, settlement("a"));
-        notify(&shop, pending("b"));
-        assert_eq!(shop.rows(), "a|settlement b|settlement");
-        assert_eq!(shop.ledger(), "a");
-    }
+    // Its time is long before the read of `pending`.
+    notify(&shop, settlement("a"));
+    notify(&shop, pending("b"));
+    assert_eq!(shop.rows(), "a|settlement b|settlement");
+    assert_eq!(shop.ledger(), "a");
 }
 
 #[test]

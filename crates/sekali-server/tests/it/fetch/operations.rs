@@ -17,7 +17,7 @@ fn replays_and_rebuilds_use_the_stored_object() {
     shop.api.take_requests();
     store.run("update objects set state = 'wrong'");
     for command in [
-        "rebuild objects",
+        "rebuild objects --yes",
         "events replay --type customer.created --force --because test --wait",
     ] {
         shop.succeeds(command);
@@ -39,7 +39,7 @@ fn a_full_event_runs_only_if_it_is_redriven_by_its_id() {
         "events redrive --unusable",
         "events replay evt_1 --force --because test",
         "events replay --source shop --force --because test --wait",
-        "rebuild objects",
+        "rebuild objects --yes",
     ] {
         shop.prints(command);
         assert_eq!(shop.rows() + &shop.ledger(), "", "{command}");

@@ -60,7 +60,7 @@ fn whichever_twin_comes_second_runs_nothing(store: &TestStore) {
     shop.succeeds("events replay --type notice --force --because test --wait");
     shop.prints("events redrive --all");
     shop.prints("events redrive --unusable");
-    shop.succeeds("rebuild objects");
+    shop.succeeds("rebuild objects --yes");
     shop.set_fetch(false);
     deliver(&shop, &thin_first[1]);
     deliver(&shop, &full_first[1]);

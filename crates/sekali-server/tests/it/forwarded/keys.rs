@@ -51,23 +51,6 @@ fn tenants_with_the_same_id_get_different_keys() {
 }
 
 #[test]
-fn check_warns_if_keys_can_collide() {
-    let beside =
-        |port, settings| source(1, BY_ID) + &source(port, settings).replace("gateway", "other");
-    for (config, warns) in [
-        (source(1, BY_ID), false),
-        (source(1, &[BY_ID, TENANTS].concat()), true),
-        (source(1, TENANTS), false),
-        (beside(1, BY_ID), true),
-        (beside(2, BY_ID), false),
-        (beside(1, SCOPED), false),
-    ] {
-        let said = receiver(&config).succeeds(&["check"]);
-        assert_eq!(said.contains("[shared_idempotency_key]"), warns, "{config}");
-    }
-}
-
-#[test]
 fn an_event_keeps_its_key_through_a_crash_and_other_settings() {
     let plain = &*format!("{BY_ID}forward.header_encoding = 'utf8'\n");
     for (before, after, key) in [

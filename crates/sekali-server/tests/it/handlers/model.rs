@@ -164,7 +164,10 @@ pub(super) fn config_at(port: u16, route: Route, source: &str) -> String {
             "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\n\
              kind = 'app'",
         ),
-        Route::Forward => ("mode = 'sync'", "[source.forward]\nformat = 'app'"),
+        Route::Forward => (
+            "mode = 'sync'",
+            "# accept: handlers_ignore_states\n[source.forward]\nformat = 'app'",
+        ),
     };
     format!("[[source]]\nid = 'shop'\n{mode}\n{source}\n{rest}\n{target}")
 }

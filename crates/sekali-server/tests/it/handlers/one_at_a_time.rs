@@ -92,7 +92,7 @@ fn receipt_with_a_running_task(head: &Value) -> Value {
 /// Starts a shop whose payments go to a table and to the application. A server gets a second node.
 fn shop<'s>(store: &'s TestStore, application: &SlowApplication) -> (Shop<'s>, Option<Server>) {
     let source = format!(
-        "{STRIPE}\n[[source.effect]]\nkind = 'upsert'\ntable = 'payments'\n\
+        "{STRIPE}\n[[source.effect]]\nkind = 'upsert'\n# accept: mixed_objects\ntable = 'payments'\n\
          key.id = 'event:entity_id'\ncolumns.currency = '/data/object/currency'\n"
     );
     let config = config_at(application.server.port(), Route::Message, &source)
@@ -147,19 +147,20 @@ fn a_held_event_gets_its_second_message_after_the_first(store: &TestStore) {
     let application = SlowApplication::start();
     let (shop, _other_node) = shop(store, &application);
 
-    pay_while_a_column_is_missing(&shop, 5);
-    wait_for_postponed(&shop, &application, 5);
+    // Each of them may be in a claim of its own, and a relay has only four claims at a time.
+    pay_while_a_column_is_missing(&shop, 3);
+    wait_for_postponed(&shop, &application, 3);
     application.requests().holds_answers = false;
     settle(store);
 
     let requests = application.requests();
     assert_eq!(requests.overlapped, [""; 0]);
-    for id in (0..5).map(|number| format!("evt_{number}")) {
+    for id in (0..3).map(|number| format!("evt_{number}")) {
         let of_event = requests.done.iter().filter(|(done, _)| *done == id);
         let latest_only = Vec::from_iter(of_event.map(|(_, is_latest_only)| *is_latest_only));
         assert_eq!(latest_only, [false, true], "{id}");
     }
-    assert_eq!(shop.count("webhook_outbox where attempts = 1"), 10);
+    assert_eq!(shop.count("webhook_outbox where attempts = 1"), 6);
 }
 
 fn a_failing_message_does_not_hold_back_the_other(store: &TestStore) {

@@ -171,7 +171,7 @@ fn imported_keys_and_a_rebuild_run_no_handler() {
             settle(&store);
         }
         store.run("update kept set event = 'damaged'");
-        run(&sekali, "rebuild kept");
+        run(&sekali, "rebuild kept --yes");
         settle(&store);
         assert_eq!(store.query("select event from kept"), "new");
         assert_eq!(model.heads().len(), 2);
@@ -407,19 +407,5 @@ fn the_fourth_revision_is_written_by_init_and_not_demanded_by_check() {
     assert_has(
         &start.succeeds(&["init", "--preset", "shopify", "-"]),
         "\nrevision = 4",
-    );
-}
-
-#[test]
-fn an_old_revision_is_a_warning() {
-    let config = Model::start().config(
-        Route::Message,
-        "preset = 'github'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']",
-    );
-    let check = |config: &str| Start::new(config).succeeds(&["check", "--json"]);
-    assert!(!check(&config).contains("handlers_on_old_revision"));
-    assert_has(
-        &check(&config.replace("revision = 4", "revision = 1")),
-        "handlers_on_old_revision",
     );
 }

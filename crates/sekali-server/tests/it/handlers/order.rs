@@ -19,7 +19,7 @@ pub(super) const AT: i64 = 1_767_225_600;
 
 const KEPT: &str =
     "create table if not exists kept (entity varchar(64) primary key, event varchar(99));";
-const KEEPS: &str = "[[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.entity = 'event:entity_id'\ncolumns.event = 'event:id'";
+const KEEPS: &str = "[[source.effect]]\nkind = 'upsert'\n# accept: mixed_objects\ntable = 'kept'\nkey.entity = 'event:entity_id'\ncolumns.event = 'event:id'";
 
 on_each_store! {
     messages_end_where_a_table_ends: rule;
@@ -452,7 +452,7 @@ fn a_restore_wins_if_it_is_forwarded_before_its_deletion(store: &TestStore) {
         let row = kept();
         assert_has(&row, &format!("{entity}-59"));
         store.query("update kept set event = 'damaged'");
-        sekali.start.succeeds(&["rebuild", "kept"]);
+        sekali.start.succeeds(&["rebuild", "kept", "--yes"]);
         settle(store);
         assert_eq!(kept(), row);
         assert_eq!(model.latest()[entity], row);

@@ -341,7 +341,7 @@ impl Setup {
     fn start(framework: Framework, preset: &'static str, schema: &str) -> Self {
         let project = Project::create(framework, preset, schema, &[]);
         let application = project.start_application();
-        let sekali = project.receiver(|config| config).serve();
+        let sekali = project.receiver(|config| config).without_api().serve();
         sekali.start.succeeds(&["check", "--strict"]);
         sekali.start.succeeds(&["destinations", "test", "app"]);
         Self {

@@ -40,7 +40,9 @@ impl Provider {
     /// Returns a config file whose message effect has these further keys.
     fn config(self, port: u16, keys: &str) -> String {
         let source = match self {
-            Self::Midtrans => "preset = 'midtrans'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']",
+            Self::Midtrans => {
+                "preset = 'midtrans'\nrevision = 4\nfetch = false\nsecrets = ['env:ORDERS_SECRET']"
+            }
             Self::Stripe => STRIPE,
         };
         let config = config_at(port, Route::Message, source);
@@ -245,7 +247,7 @@ fn a_redriven_message_does_not_undo_a_payment_in_python() {
 fn the_key_can_be_written_and_removed_later_in_python() {
     for provider in PROVIDERS {
         let store = TestStore::sqlite();
-        let shop = provider.shop(&store, "");
+        let shop = provider.shop(&store, "follow_states = false");
         let set = |keys| {
             let start = store.receiver(&provider.config(shop.port, keys), "");
             let file = shop.server.folder().join("sekali.toml");
@@ -259,7 +261,7 @@ fn the_key_can_be_written_and_removed_later_in_python() {
             );
         }
         provider.play(&shop, "paid", &["c failed 3", "a paid 4"]);
-        set(FOLLOWS);
+        set("");
         assert_eq!(
             provider.play(&shop, "next", &["a pending 1"]),
             "a:settlement"
@@ -345,7 +347,7 @@ fn the_order_can_have_its_id_elsewhere_in_python() {
 }
 
 #[test]
-fn check_warns_only_if_states_are_sent_and_the_key_is_missing() {
+fn check_refuses_what_cannot_follow_states() {
     let check = |config: &str, options: &[&str]| {
         let output = Start::new(config)
             .env("APP_SECRET", APPLICATION_SECRET)
@@ -355,29 +357,13 @@ fn check_warns_only_if_states_are_sent_and_the_key_is_missing() {
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.success(), printed)
     };
-    for (keys, warns) in [
-        ("", true),
-        ("when = ['charge.*']", true),
-        ("when = ['invoice.*']", false),
-        ("when = ['customer.*']", false),
-        (FOLLOWS, false),
-        ("follow_states = false", false),
-    ] {
-        let (passes, printed) = check(&Provider::Stripe.config(1, keys), &["--strict"]);
-        assert!(passes, "{printed}");
-        assert_eq!(
-            printed.contains("handlers_ignore_states"),
-            warns,
-            "{keys}: {printed}"
-        );
-    }
     for (format, warns) in [("format = 'app'", true), ("", false)] {
         let config = format!(
-            "[[source]]\nid = 'shop'\npreset = 'midtrans'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']\nmode = 'sync'\n\
+            "[[source]]\nid = 'shop'\npreset = 'midtrans'\nrevision = 4\nsecrets = ['env:ORDERS_SECRET']\nmode = 'sync'\nfetch = false\n\
              [source.forward]\n url = 'https://shop.example/hooks'\nsecret = 'env:APP_SECRET'\n{format}"
         );
         let (passes, printed) = check(&config, &[]);
-        assert!(passes, "{printed}");
+        assert_eq!(passes, !warns, "{printed}");
         assert_eq!(
             printed.contains("handlers_ignore_states"),
             warns,
@@ -415,19 +401,5 @@ fn check_warns_only_if_states_are_sent_and_the_key_is_missing() {
                 "{printed}"
             );
         }
-    }
-}
-
-#[test]
-fn init_writes_the_key_if_the_preset_has_states() {
-    for (provider, has_states) in [("midtrans", true), ("github", false)] {
-        let start = Start::new("");
-        let config =
-            start.succeeds(&["init", "new.toml", "--preset", provider, "--app", "fastapi"]);
-        assert_eq!(
-            start.read("new.toml").contains(FOLLOWS),
-            has_states,
-            "{config}"
-        );
     }
 }

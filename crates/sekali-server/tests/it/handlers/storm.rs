@@ -1,9 +1,5 @@
 //! `sekali storm` reports what its check cannot see of the handlers.
 
-use std::process::Command;
-
-use sekali_testkit::run;
-
 use super::SECRET;
 use super::stack::{App, SCHEMA, Stack, config};
 use crate::support::{Language, Server, Start, TestStore, assert_has, installed, on_each_store};
@@ -211,8 +207,11 @@ fn a_failure_behind_many_newer_messages_is_a_fault() {
 fn an_after_that_has_not_answered_is_not_called_ok() {
     let store = TestStore::sqlite();
     let setup = Setup::start_with(&store, Start::with_real_timeouts);
-    // The handler blocks when it opens this file.
-    run(Command::new("mkfifo").arg(setup.app.file("notified")));
-    let unsure = setup.storm("shop");
-    unsure.expect(0, &["skip  handlers", "3 messages had no answer yet"]);
+    // In the third round, which is the last, the handler blocks when it opens this file.
+    let (file, rounds) = (setup.app.file("notified"), setup.app.file("rounds"));
+    let (file, rounds) = (file.display(), rounds.display());
+    let unsure = setup.storm_after(&format!(
+        "echo >> {rounds}; rm -f {file}; [ $(wc -l < {rounds}) -lt 3 ] || mkfifo {file}"
+    ));
+    unsure.expect(0, &["skip  handlers", "1 message had no answer yet"]);
 }

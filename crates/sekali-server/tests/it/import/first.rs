@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use serde_json::{Value, json};
 
-use super::{SECRET, Stripe, StripeShop, fail, mirror, run, send};
+use super::{SECRET, Stripe, StripeShop, fail, mirror, send};
 use crate::support::{
     Application, Kind, Shop, Start, TestStore, assert_has, eventually, on_each_server,
     on_each_store,
@@ -255,7 +255,7 @@ fn no_repair_gets_a_message_past_the_hold_or_loses_one() {
 
     shop.succeeds("events redrive --source shop --result failed,retrying");
     shop.succeeds("events replay --source shop --entity sub_2 --force --wait --because test");
-    shop.succeeds("rebuild stripe_subscriptions");
+    shop.succeeds("rebuild stripe_subscriptions --yes");
     shop.succeeds("prune");
     shop.succeeds("entities erase shop --customer cus_3 --yes --force");
     shop.server.reload();
@@ -312,5 +312,5 @@ fn the_key_needs_an_application_and_is_ignored_for_midtrans() {
 
     let midtrans = "[[source]]\nid = 'shop'\npreset = 'midtrans'\nrevision = 4\nsecrets = ['env:SECRET']\napi.key = 'env:SECRET'\nimport.handlers = true";
     let start = Start::new(midtrans).env("SECRET", SECRET);
-    assert_has(&run(&start, "check"), "so they reach your handlers anyway");
+    assert_has(&fail(&start, "check"), "so they reach your handlers anyway");
 }

@@ -189,7 +189,7 @@ fn a_later_event_does_not_end_the_problem_of_a_cancellation() {
     );
     assert_has(&shop.status(), PROBLEM);
 
-    shop.succeeds("rebuild subscriptions");
+    shop.succeeds("rebuild subscriptions --yes");
     shop.succeeds("prune");
     assert_has(&shop.status(), PROBLEM);
     shop.succeeds("entities erase shop --customer cus_1 --yes");

@@ -238,8 +238,8 @@ fn a_record_outlasts_replays_rebuilds_and_pruning(store: &TestStore) {
     assert_eq!(shop.count("touched"), 0);
 
     store.run("update invoices set status = 'wrong'");
-    shop.succeeds("rebuild invoices");
-    shop.succeeds("rebuild invoice_lines");
+    shop.succeeds("rebuild invoices --yes");
+    shop.succeeds("rebuild invoice_lines --yes");
     assert_eq!(rows(), before);
     shop.assert_nothing_to_write();
 
@@ -251,7 +251,7 @@ fn a_record_outlasts_replays_rebuilds_and_pruning(store: &TestStore) {
     shop.succeeds("prune");
     assert_eq!(shop.count("webhook_payloads"), 0);
     shop.assert_nothing_to_write();
-    shop.succeeds("rebuild invoices");
+    shop.succeeds("rebuild invoices --yes");
     let open = json!({ "status": "open" });
     deliver_old(&shop, "invoice.finalized", "in_2", &open);
     assert_eq!(shop.count("invoices where status = 'paid'"), 1);
@@ -291,7 +291,7 @@ fn a_record_does_not_write_a_table_that_is_mapped_later() {
         "# later",
         &effect("update", "customer.subscription.*", "customers", keys),
     );
-    shop.succeeds("rebuild customers");
+    shop.succeeds("rebuild customers --yes");
     assert_eq!(
         store.query("select plan from customers where id = 'cus_3'"),
         "active"
@@ -309,7 +309,7 @@ fn a_record_outlasts_a_rebuild_of_its_renamed_table() {
     store.run("alter table subscriptions rename to plans");
     let renamed = SUBSCRIPTIONS.replace("subscriptions", "plans");
     shop.edit_config(SUBSCRIPTIONS, &renamed);
-    shop.succeeds("rebuild plans");
+    shop.succeeds("rebuild plans --yes");
     let status = store.query("select status from plans where id = 'sub_3'");
     assert_eq!(status, "canceled");
 }

@@ -87,7 +87,7 @@ fn a_repair_can_be_narrowed(store: &TestStore) {
 }
 
 fn a_row_of_several_objects_shows_the_newest(store: &TestStore) {
-    let plan = "[[source.effect]]\nkind = 'update'\nwhen = ['customer.subscription.*']\ntable = 'customers'\n\
+    let plan = "[[source.effect]]\nkind = 'update'\nwhen = ['customer.subscription.*']\n# accept: several_subscriptions\ntable = 'customers'\n\
         key.id = '/data/object/customer'\ncolumns.plan = '/data/object/status'\n";
     let shop = StripeShop::start(store, 3, &[CUSTOMERS, plan]);
     shop.stripe.account().page_len = 1;
@@ -129,7 +129,7 @@ fn a_refused_row_fails_alone(store: &TestStore) {
 fn customers_without_an_account_are_reported_with_the_remedy() {
     const REMEDY: &str = r#"add no_row = "skip" to that effect"#;
     const ACCOUNTS: &str = "import.every = '1d'\nwait_for_row = '0s'\n\
-        [[source.effect]]\nkind = 'update'\nwhen = ['customer.updated']\ntable = 'customers'\n\
+        [[source.effect]]\nkind = 'update'\nwhen = ['customer.updated']\n# accept: several_subscriptions\ntable = 'customers'\n\
         key.id = '/data/object/id'\ncolumns.name = '/data/object/name'\n";
     let store = TestStore::sqlite();
     let shop = StripeShop::start(&store, 2, &[ACCOUNTS]);

@@ -14,7 +14,7 @@ on_each_store! {
 /// `@` stands for the path of the object.
 pub(super) fn effect(kind: &str, when: &str, table: &str, keys: &str) -> String {
     format!(
-        "[[source.effect]]\nkind = '{kind}'\nwhen = ['{when}']\ntable = '{table}'\n{}\n",
+        "[[source.effect]]\n# accept: missing_states, several_subscriptions, unknown_path, wrong_units\nkind = '{kind}'\nwhen = ['{when}']\ntable = '{table}'\n{}\n",
         keys.replace('@', "/data/object/").replace("; ", "\n")
     )
 }
@@ -134,7 +134,7 @@ fn a_payment_does_not_undo_its_refund() {
         "invoices",
         "key.id = '@payment_intent'; columns.status = 'literal:refunded'",
     );
-    let by_sql = "[[source.effect]]\nkind = 'sql'\nname = 'refund'\nwhen = ['charge.refunded']\norder = 'none'\nno_row = 'skip'\n\
+    let by_sql = "[[source.effect]]\n# accept: missing_states, several_subscriptions, unknown_path, wrong_units\nkind = 'sql'\nname = 'refund'\nwhen = ['charge.refunded']\norder = 'none'\nno_row = 'skip'\n\
         statements = [\"update invoices set status = 'refunded'\"]\n";
     for (refunded, verdict) in [
         (&*by_row, "no differences"),
@@ -190,7 +190,7 @@ fn each_column_comes_from_the_best_type_that_writes_it() {
 #[test]
 fn a_statement_that_acts_on_a_change_still_finds_it() {
     let store = TestStore::sqlite();
-    let guarded = "[[source.effect]]\nkind = 'sql'\nno_row = 'skip'\norder = 'none'\nonly_if_changed = true\nparameters.name = '/data/object/name'\n\
+    let guarded = "[[source.effect]]\n# accept: missing_states, several_subscriptions, unknown_path, wrong_units\nkind = 'sql'\nno_row = 'skip'\norder = 'none'\nonly_if_changed = true\nparameters.name = '/data/object/name'\n\
         statements = ['update customers set name = :name where name <> :name', 'insert into ledger values (:name)']\n";
     let shop = StripeShop::start(&store, 1, &[guarded, CUSTOMERS]);
     shop.import("--yes", &["1 written"]);

@@ -43,8 +43,8 @@ fn a_rebuild_uses_the_imported_objects(store: &TestStore) {
     let rows = || store.query("select id, status, last_event from invoices order by id");
     let before = rows();
     store.run("delete from invoices; delete from invoice_lines");
-    shop.succeeds("rebuild invoices");
-    shop.succeeds("rebuild invoice_lines");
+    shop.succeeds("rebuild invoices --yes");
+    shop.succeeds("rebuild invoice_lines --yes");
     assert_eq!(rows(), before);
     shop.assert_nothing_to_write();
     shop.succeeds("events replay --source shop --force --wait --because test");

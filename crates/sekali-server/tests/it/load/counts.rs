@@ -79,6 +79,7 @@ columns.customer_id = { from = "/customer", lookup = { table = "customers", by =
 [[source.effect]]
 kind = "upsert"
 when = ["order"]
+# accept: unknown_parent
 table = "items"
 each = "/items"
 parent.code = "/code"

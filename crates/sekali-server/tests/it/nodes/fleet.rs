@@ -149,7 +149,7 @@ impl Fleet {
 /// Returns the `[lock]` section. Its keys are indented, or `Start` would replace them as the
 /// store's.
 fn lock(url: &str) -> String {
-    format!("\n[lock]\n  url = \"{url}\"\n")
+    format!("\n[lock]\n# accept: ignored_key\n  url = \"{url}\"\n")
 }
 
 /// Starts a node whose clock is off.

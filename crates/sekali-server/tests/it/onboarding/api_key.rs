@@ -33,7 +33,7 @@ fn each_provider_gets_what_its_api_offers() {
         ("square", true, false, false),
         ("clerk", false, true, false),
         ("mollie", false, true, true),
-        ("midtrans", false, false, true),
+        ("midtrans", false, false, false),
     ] {
         let start =
             empty_folder().env(&format!("{}_WEBHOOK_SECRET", preset.to_uppercase()), SECRET);
@@ -98,7 +98,7 @@ fn the_query_for_unfinished_rows_is_in_the_dialect_of_the_store(store: &TestStor
             .env("MIDTRANS_WEBHOOK_SECRET", SECRET);
         run(
             &start,
-            &format!("init --preset midtrans --store env:URL --table {table} --api-key env:KEY"),
+            &format!("init --preset midtrans --store env:URL --table {table}"),
         );
         let config = start.read("sekali.toml");
         assert_has(&config, "This must be the time at which Sekali takes over");

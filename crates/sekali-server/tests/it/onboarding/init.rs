@@ -33,7 +33,8 @@ pub(super) fn init(
     let receiver = store
         .receiver(&config, &schema)
         .env(&format!("{}_WEBHOOK_SECRET", source.to_uppercase()), SECRET);
-    (receiver.serve(), printed)
+    receiver.confirm_guesses("sekali.toml");
+    (receiver.without_api().serve(), printed)
 }
 
 fn apply(store: &TestStore, preset: &str, table: &str, events: &[Value]) {

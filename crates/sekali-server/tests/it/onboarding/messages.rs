@@ -6,7 +6,7 @@ use crate::support::{Kind, ORDERS, Server, Start, TestStore, assert_has, hook, o
 fn check_names_columns_without_a_rule_for_missing_values() {
     let with = |setting| Start::new(&ORDERS.replace("missing = \"null\"", setting));
     assert_has(
-        &with("optional = true").succeeds(&["check"]),
+        &with("optional = true").fails(&["check"]),
         "erases its value in orders (status)",
     );
     assert_has(
@@ -124,14 +124,12 @@ fn send_says_where_a_secret_belongs() {
 }
 
 #[test]
-fn a_missing_event_id_is_a_warning_everywhere() {
-    let server = Server::start(&ORDERS.replace("event_id = \"header:X-Webhook-Id\"", ""));
-    let start = &server.start;
+fn a_missing_event_id_is_an_error_everywhere() {
+    let start = Start::new(&ORDERS.replace("event_id = \"header:X-Webhook-Id\"", ""));
     for printed in [
-        server.log(),
-        start.succeeds(&["check"]),
-        start.succeeds(&["doctor"]),
-        start.fails(&["check", "--strict"]),
+        start.fails(&["check"]),
+        start.fails(&["doctor"]),
+        start.refusal(),
     ] {
         assert_has(&printed, "source orders: map.event_id is not set");
     }

@@ -48,6 +48,7 @@ fn serve(store: &TestStore, preset: &str, config: &str) -> Server {
     let receiver = store
         .receiver(config, "")
         .env(&format!("{}_WEBHOOK_SECRET", preset.to_uppercase()), SECRET);
+    receiver.confirm_guesses("sekali.toml");
     let printed = receiver.succeeds(&["check"]);
     assert!(!printed.contains("warning: source"), "{printed}");
     receiver.serve()
@@ -169,7 +170,6 @@ fn a_variant_beyond_shopifys_first_hundred_keeps_its_row(store: &TestStore) {
             foreign key (product_id) references products (id))",
     );
     let (config, _) = init(store, "shopify", &["product_variants"]);
-    assert_has(&config, "\nincomplete_if = ");
     assert_has(&config, "\n# delete_unknown = true\n");
     let (config, _) = init(store, "shopify", &["products"]);
     let server = serve(store, "shopify", &config);
@@ -204,7 +204,7 @@ fn checks_advice_for_a_required_column_runs_as_printed(store: &TestStore) {
         "create table billing_customer (id ID, stripe_id TEXT not null unique, credits integer not null)",
     );
     let config = "[[source]]\nid = 'stripe'\npreset = 'stripe'\nrevision = 2\nsecrets = ['env:SECRET']\n\
-        [[source.effect]]\nkind = 'upsert'\ntable = 'billing_customer'\nkey.stripe_id = '/data/object/id'\n";
+        [[source.effect]]\nkind = 'upsert'\n# accept: mixed_objects\ntable = 'billing_customer'\nkey.stripe_id = '/data/object/id'\n";
     let check = |config: &str| {
         store
             .receiver(config, "")
@@ -249,6 +249,7 @@ fn adding_a_table_changes_nothing_else_and_maps_one_direction() {
     );
     assert_eq!(config.matches('\n').count(), config.matches("\r\n").count());
     assert_eq!(config.matches("lookup =").count(), 1, "{config}");
+    start.confirm_guesses("sekali.toml");
     assert_has(&start.succeeds(&["check"]), "2 effects");
     assert_has(
         &start.succeeds(&["init", "--add", "--table", "app_charges"]),

@@ -25,26 +25,26 @@ fn columns_of(object: &PayloadObject) -> String {
         .collect()
 }
 
-/// Adds columns that show which payment attempt a row has, and its state.
-fn showing_the_attempt(written: &str) -> String {
-    if !written.contains("\nstates.attempt") {
-        return written.to_owned();
-    }
-    let value = |key: &str| {
-        written
-            .lines()
-            .find_map(|line| line.strip_prefix(&format!("states.{key} = ")))
-            .expect(written)
+/// Adds columns to an effect that show which payment attempt a row has, and its state.
+fn showing_the_attempt(effect: &str, object: &PayloadObject) -> String {
+    let mut forms = object.forms.iter();
+    let states = match forms.find(|form| effect.contains(&format!("({})\"", form.name))) {
+        Some(form) => form.states(object).unwrap(),
+        None => object.states.clone().unwrap(),
+    };
+    let value = |paths: &[String]| match paths {
+        [filter] if filter.starts_with('.') => {
+            let line = Vec::from_iter(filter.lines().map(str::trim)).join(" ");
+            format!("{{ jq = {line:?} }}")
+        }
+        _ => format!("{paths:?}"),
     };
     let columns = format!(
-        "[source.effect.columns]\nshown_state = {}\nshown_attempt = {}\n",
-        value("state"),
-        value("attempt")
+        "\n[source.effect.columns]\nshown_state = {}\nshown_attempt = {}\n",
+        value(&states.state),
+        value(states.attempt.as_slice())
     );
-    match written.split_once("[source.effect.columns]\n") {
-        Some((before, after)) => format!("{before}{columns}{after}"),
-        None => format!("{written}{columns}"),
-    }
+    effect.replace("\n[source.effect.columns]\n", &columns)
 }
 
 /// Runs a preset's payment scenarios on a shop's own table of orders. Returns how many there are.
@@ -88,7 +88,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
         folder.confirm_guesses(&file);
         let written = folder.read(&file);
         // To some providers, an `order_id` is the id of their own object.
-        if key == "order_id" && !written.contains("states.attempt") {
+        if key == "order_id" && !printed.contains("several payment attempts") {
             return 0;
         }
 
@@ -106,14 +106,10 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             &states.paid
         };
 
-        std::fs::write(
-            folder.folder.path().join(&file),
-            written
-                .split_inclusive("[[source.effect]]")
-                .map(showing_the_attempt)
-                .collect::<String>(),
-        )
-        .unwrap();
+        let effects = written.split_inclusive("\n[[source.effect]]");
+        let showing =
+            String::from_iter(effects.map(|effect| showing_the_attempt(effect, &objects[object])));
+        std::fs::write(folder.folder.path().join(&file), showing).unwrap();
 
         for (scenario, expected) in [
             ("two-attempts", &states.paid),
@@ -243,7 +239,7 @@ fn minor_units_are_converted_only_for_decimal_columns(store: &TestStore) {
 
 fn test_events_are_stored_and_run_nothing(store: &TestStore) {
     let (server, printed) = init_payments(store);
-    assert_has(&printed, "environment = \"live\"");
+    assert_has(&printed, "run nothing; while you develop");
     let ids = || {
         store.wait_applied();
         store.query("select id from payments order by id")
@@ -279,21 +275,17 @@ fn test_events_are_stored_and_run_nothing(store: &TestStore) {
     assert!(!status().contains("wrong_environment"));
     let replay = ["events", "replay", "evt_1", "--force", "--because", "test"];
     server.start.succeeds(&replay);
-    server.start.succeeds(&["rebuild", "payments"]);
+    server.start.succeeds(&["rebuild", "payments", "--yes"]);
     assert_eq!(ids(), "pi_2");
 
     let config = server
         .start
         .read("sekali.toml")
-        .replace("\nenvironment = \"live\"", "\n");
+        .replace("\npreset = ", "\nenvironment = \"any\"\npreset = ");
     std::fs::write(server.folder().join("sekali.toml"), config).unwrap();
     server.reload();
     server.start.succeeds(&replay);
     assert_eq!(ids(), "pi_1\npi_2");
-    assert_has(
-        &Ended::of(&server.start, &["doctor"]).text,
-        "both live and test",
-    );
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn wait_for_messages(server: &Server, count: usize) {
 
 #[test]
 fn a_message_needs_no_entity() {
-    let upsert = "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.*']\ntable = 'customers'\nkey.id = '/data/object/id'\n";
+    let upsert = "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.*']\n# accept: mixed_objects\ntable = 'customers'\nkey.id = '/data/object/id'\n";
     let server = with_preset("stripe", &format!("{upsert}{MESSAGE}"))
         .file("schema.sql", "create table customers (id text primary key)")
         .serve();
@@ -145,7 +145,7 @@ columns.note = '/note'
         "processed ignored_out_of_order processed discarded dead_letter"
     );
     assert_eq!(deliver("e2", late), "200 duplicate");
-    server.start.succeeds(&["rebuild", "orders"]);
+    server.start.succeeds(&["rebuild", "orders", "--yes"]);
     assert_eq!(
         store.query("select id, note from orders order by id"),
         "a|new\nb|first"

@@ -16,19 +16,13 @@ on_each_store! {
 }
 
 fn receiver(store: &TestStore) -> Start {
-    store.receiver(&format!("[check]\naccept = ['loose_key']\n{ORDERS}"), "")
+    store.receiver(ORDERS, "")
 }
 
-/// Expects a warning, runs the statement in it, and expects no warning any more.
+/// Expects a code, runs the statement in its message, and expects the code to be gone.
 fn follow_advice(store: &TestStore, receiver: &Start, code: &str) {
     let printed = receiver.fails(&["check", "--strict"]);
     assert_has(&printed, &format!("[{code}]"));
-    if store.kind.is_some() {
-        assert_has(
-            &receiver.succeeds(&["check"]),
-            "the configuration can be used",
-        );
-    }
     let (_, advice) = printed.split_once("run: ").unwrap();
     store.run(advice.split_once(';').unwrap().0);
     receiver.succeeds(&["check", "--strict"]);

@@ -18,6 +18,7 @@ states.attempt = '/attempt'
 states.paid = ['paid']
 states.refunded = ['refunded']
 states.failed = ['expired', 'cancelled']
+states.keep_after_payment = false
 ";
 
 const TABLE: &str = "create table if not exists orders (id varchar(40) primary key, state varchar(20), attempt varchar(20), receipt varchar(20))";
@@ -147,7 +148,7 @@ fn every_order_of_arrival_shows_the_best_attempt(store: &TestStore) {
     store.run(
         "update orders set state = 'wrong', attempt = 'z', receipt = 'rz' where id not like '5-%'",
     );
-    start.succeeds(&["rebuild", "orders"]);
+    start.succeeds(&["rebuild", "orders", "--yes"]);
     check("rebuilt");
 }
 

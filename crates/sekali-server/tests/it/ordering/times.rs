@@ -65,7 +65,13 @@ fn a_time_without_offset_is_refused_and_never_taken_as_local() {
             "{at}"
         );
     }
-    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
+    assert_eq!(
+        server.count(
+            "select count(*) from webhook_inbox where processing_status <> 'dead_letter'",
+            &[]
+        ),
+        0
+    );
 }
 
 #[test]

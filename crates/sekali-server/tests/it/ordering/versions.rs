@@ -108,7 +108,13 @@ fn a_version_must_be_a_non_negative_integer() {
             "{version}: {said}"
         );
     }
-    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
+    assert_eq!(
+        server.count(
+            "select count(*) from webhook_inbox where processing_status <> 'dead_letter'",
+            &[]
+        ),
+        0
+    );
 }
 
 #[test]

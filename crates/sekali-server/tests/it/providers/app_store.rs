@@ -49,6 +49,6 @@ columns.app = '/data/signedTransactionInfo/bundleId'
     let rows = || server.column("select id || ' ' || app from purchases", &[]);
     assert_eq!(rows(), ["1001 com.example.app"]);
     server.edit("update purchases set app = null");
-    server.start.succeeds(&["rebuild", "purchases"]);
+    server.start.succeeds(&["rebuild", "purchases", "--yes"]);
     assert_eq!(rows(), ["1001 com.example.app"]);
 }

@@ -117,7 +117,7 @@ fn no_redrive_replay_or_rebuild_runs_it() {
     // It was stored before its preset had the check.
     server.edit("update webhook_inbox set processing_status = 'processed', status_reason = null, attempts = 1, next_attempt_at = null where seq = 2");
     assert_has(
-        &commands.succeeds(&["rebuild", "orders"]),
+        &commands.succeeds(&["rebuild", "orders", "--yes"]),
         "may be forged: #2 (o)",
     );
     commands.succeeds(&[
@@ -172,10 +172,7 @@ fn assert_message_is_refused(transform: &str) {
 #[test]
 fn init_names_what_is_not_signed() {
     let init = |name: &str| Start::new("").succeeds(&["init", "--preset", name, "-"]);
-    assert_has(
-        &init("midtrans"),
-        "not signed by Midtrans: transaction_status",
-    );
+    assert_has(&init("midtrans"), "asks Midtrans about each notification");
     assert_has(&init("duitku"), "not signed by Duitku: resultCode");
     assert_has(&init("shopify"), "not signed by Shopify: the id");
     assert!(!init("stripe").contains("not signed"));

@@ -75,12 +75,19 @@ fn configurations_and_databases_of_the_release_keep_working() {
         let [mut config, rows] = ["toml", "sql"].map(|extension| {
             fs::read_to_string(recording(&fixture, extension)).expect(fixture.name)
         });
+        let without_api = super::without_api(fixture.preset());
         for case in &cases {
             let id = format!("\nid = '{}'\n", case.id());
             let revision = if case.revision.is_some() { 2 } else { 1 };
-            config = config.replace(&id, &format!("{id}revision = {revision}\n"));
+            config = config.replace(
+                &id,
+                &format!("{id}revision = {revision}\nenvironment = 'any'\n{without_api}"),
+            );
         }
-        let start = fixture.start(&format!("edition = 2\n{config}{KEEP_ALL}"), &cases);
+        let start = fixture.start(
+            &format!("edition = 2\n# accept: implicit_missing, missing_states, mixed_objects, own_state_overwritten, several_subscriptions, unknown_path, unknown_type\n{config}{KEEP_ALL}"),
+            &cases,
+        );
         Connection::open(start.folder.path().join("sekali.db"))
             .unwrap()
             .execute_batch(&(schema.join("\n") + &start.read("schema.sql") + &rows))
@@ -131,10 +138,17 @@ const KEEP_ALL: &str = "[retention]\npayloads = 'forever'\naudit = 'forever'\nke
 fn every_preset_with_rules_has_a_recording() {
     record();
     // The release has no `paystack` or `mercado-pago`, and its files have no revision 3.
-    // Pipedrive's only rule has a test above.
+    // Pipedrive's only rule has a test above, and `defaults` tests those of Patreon and Supabase.
     let lacks = |fixture: &Fixture| {
         let rules = &fixture.preset().rules().rules;
-        !["paystack", "mercado-pago", "pipedrive"].contains(&fixture.name)
+        ![
+            "paystack",
+            "mercado-pago",
+            "pipedrive",
+            "patreon",
+            "supabase",
+        ]
+        .contains(&fixture.name)
             && rules
                 .iter()
                 .any(|rule| rule.revision < sekali_verify::Revision::Third)

@@ -166,7 +166,7 @@ fn a_kept_request_with_a_token_is_not_called_wrong() {
         ("json = '/token'", "", r#"{"token":"fake-new-token"}"#),
     ] {
         let config = format!(
-            "[[source]]\nid = 's'\nsecrets = ['env:TOKEN']\nkeep_rejected = 5\n\
+            "[[source]]\nid = 's'\nsecrets = ['env:TOKEN']\nkeep_rejected = 5\nmap.event_id = 'none'\n\
              scheme = {{ algorithm = 'equals', signature = {{ {field}, encoding = 'text' }} }}"
         );
         let server = Start::new(&config).env("TOKEN", "fake-old-token").serve();

@@ -107,6 +107,9 @@ impl Fixture {
             "\n[[source]]\nid = '{id}'\npreset = '{}'\nsecrets = ['env:SECRET']\n",
             self.name
         );
+        text += super::without_api(self.preset());
+        // Many samples are from a sandbox.
+        text += "environment = 'any'\n";
         // A case that names no revision is about the first.
         writeln!(text, "revision = {}", revision.unwrap_or(1)).unwrap();
         for (name, value) in settings(self.preset()) {
@@ -243,7 +246,7 @@ impl Case {
         };
 
         let upsert = format!(
-            "{}columns.value = {{ from = '{}', optional = true }}\n",
+            "{}columns.value = {{ from = '{}', missing = 'null' }}\n# accept: mixed_objects, several_subscriptions, unknown_type, unknown_path\n",
             effect("upsert", &self.when),
             self.value
         );

@@ -77,6 +77,7 @@ fn no_field_is_lost_without_a_reason() {
                 "--table",
                 name,
             ]);
+            folder.confirm_guesses(&file);
             let written = super::init::without_store(&folder.read(&file));
             assert!(!written.contains("edition"));
             let amounts = create_table(name, &described[name], &minor_units)
@@ -93,8 +94,9 @@ fn no_field_is_lost_without_a_reason() {
                 ));
             }
             config += &fixture.source(name, Some(3));
-            config += &written[written.find("\n[[source.effect]]").unwrap_or(written.len())..]
-                .replace('\n', "\n ");
+            let effects = &written[written.find("\n[[source.effect]]").unwrap_or(written.len())..];
+            let without_api = effects.split("\n[source.api]").next().unwrap();
+            config += &without_api.replace('\n', "\n ");
         }
         let server = fixture
             .start(&config, &[])

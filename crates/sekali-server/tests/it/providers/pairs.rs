@@ -106,7 +106,7 @@ fn the_same_signed_bytes_under_another_id_are_a_replay() {
 
 #[test]
 fn a_signed_event_that_does_not_fit_is_stored_and_not_refused() {
-    let effect = "[[source.effect]]\nkind = \"upsert\"\nwhen = [\"customer.*\"]\ntable = \"orders\"\n\
+    let effect = "[[source.effect]]\n# accept: mixed_objects\nkind = \"upsert\"\nwhen = [\"customer.*\"]\ntable = \"orders\"\n\
         key = { entity_id = \"event:entity_id\" }\ncolumns = { status = \"/type\", last_event_id = \"event:id\" }\n";
     let stripe = super::start(&[preset("stripe")], effect).serve();
     let bodies = [
@@ -202,7 +202,7 @@ fn binary_cloudevents_with_a_list_in_them_are_one_event() {
 
 #[test]
 fn changes_in_one_second_are_told_apart_by_their_ids() {
-    let effect = "[[source.effect]]\nkind = \"upsert\"\ntable = \"orders\"\n\
+    let effect = "[[source.effect]]\n# accept: mixed_objects\nkind = \"upsert\"\ntable = \"orders\"\n\
         key = { entity_id = \"event:entity_id\" }\ncolumns = { status = \"/topic\", last_event_id = \"event:id\" }\n";
     let server = super::start(&[preset("intercom")], effect).serve();
     for id in ["n-1", "n-2"] {

@@ -49,10 +49,10 @@ fn check_warns_of_an_effect_that_must_not_run_twice() {
 }
 
 #[test]
-fn an_effect_for_uninstalls_gets_a_warning_and_still_passes_strict() {
+fn an_effect_for_uninstalls_gets_a_warning() {
     let effect = "[[source.effect]]\nkind = 'sql'\nno_row = 'skip'\nwhen = ['app/uninstalled']\n\
         order = 'none'\nstatements = ['delete from orders']";
-    let printed = start(&[preset("shopify")], effect).succeeds(&["check", "--strict"]);
+    let printed = start(&[preset("shopify")], effect).succeeds(&["check"]);
     assert_has(&printed, "may run twice for app/uninstalled");
-    assert_has(&printed, "[repeating_in_tenant]");
+    assert_has(&printed, "[repeating_type]");
 }

@@ -67,7 +67,7 @@ fn a_renamed_entity_starts_at_its_former_position() {
     for (event, shown) in ["older", "second"].into_iter().zip(&case.shows) {
         fixture.deliver(&server, "kept", &fixture.event(event), None);
         assert!(case.table(&server).values().eq([shown]), "{event}");
-        server.start.succeeds(&["rebuild", "kept"]);
+        server.start.succeeds(&["rebuild", "kept", "--yes"]);
         assert!(case.table(&server).values().eq([shown]), "{event}, rebuilt");
     }
 }
@@ -137,6 +137,6 @@ fn after_the_switch_rebuild_writes_what_was_dropped_as_overtaken() {
     assert_eq!(fixture.play(&server, &released[0]).unwrap().len(), 1);
     server.edit(&format!("delete from {}", revised.id()));
     server.reconfigure(&fixture.config([revised]));
-    server.start.succeeds(&["rebuild", &revised.id()]);
+    server.start.succeeds(&["rebuild", &revised.id(), "--yes"]);
     assert_eq!(revised.table(&server), revised.rows);
 }

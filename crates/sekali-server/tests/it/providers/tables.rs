@@ -114,8 +114,8 @@ const WITHOUT_JSON: [&str; 9] = [
 ];
 
 /// Providers whose vector cannot become a row: a push without a project, a session without a
-/// target, an XML feed.
-const WITHOUT_ROW: [&str; 3] = ["gitlab", "okta", "websub"];
+/// target, a call without a status, an XML feed.
+const WITHOUT_ROW: [&str; 4] = ["gitlab", "okta", "twilio", "websub"];
 
 fn table_of(name: &str) -> String {
     TABLES
@@ -135,10 +135,14 @@ fn init(start: &Start, preset: &Preset) -> (String, String) {
     assert!(ran.status.success(), "{name}: {said}");
 
     // Some vectors are test events.
-    let written =
-        super::init::without_store(&start.read(&file)).replace("environment = \"live\"", "");
+    let any = if preset.rules().environment_mark.is_some() {
+        "environment = 'any'\n"
+    } else {
+        ""
+    };
+    let written = super::init::without_store(&start.read(&file));
     let (_, source) = written.split_once("\n[[source]]\n").unwrap();
-    let source = format!("\n[[source]]\n{source}");
+    let source = format!("\n[[source]]\n{any}{}{source}", super::without_api(preset));
     let settings = settings(preset).into_iter();
     let source = settings.fold(source, |text, (key, value)| {
         let asked = format!("settings.{key} = \"?\"");

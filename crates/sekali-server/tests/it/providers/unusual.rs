@@ -10,6 +10,7 @@ const UNSIGNED: &str = r#"
 [[source]]
 id = "feed"
 unsigned = true
+map.event_id = "none"
 settings = { verify_token = "fake-token" }
 
 [[source.handshake]]

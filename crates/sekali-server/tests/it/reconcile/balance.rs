@@ -21,6 +21,7 @@ reconcile.types = ['customer.*']
 kind = 'sql'
 order = 'none'
 no_row = 'skip'
+# accept: counted_twice
 statements = ['update balances set amount = amount + :amount, events = events + 1 where id = 1']
 parameters.amount = { from = '/data/object/balance', type = 'integer' }
 

@@ -56,8 +56,7 @@ fn a_log_without_the_received_events_fills_nothing() {
     assert_eq!(missing(&server, &["--fill"]), "evt_2 reconciled");
 }
 
-const BALANCES: &str =
-    "[[source.effect]]\nkind = 'upsert'\ntable = 'latest'\nkey.id = '/data/object/id'\n";
+const BALANCES: &str = "[[source.effect]]\nkind = 'upsert'\n# accept: mixed_objects\ntable = 'latest'\nkey.id = '/data/object/id'\n";
 
 /// Renders an event as an older version of the API would, without `balance`.
 fn outdated(event: Attempt) -> Attempt {

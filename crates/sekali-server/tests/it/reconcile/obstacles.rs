@@ -136,7 +136,10 @@ columns = { event_id = 'event:id' }
 fn redaction_matters_only_if_an_effect_reads_the_field() {
     let message = "[[source.effect]]\nkind = 'message'\nto = 'lines'\n[[destination]]\nid = 'lines'\nkind = 'file'\npath = 'out.jsonl'";
     for (effect, state) in [(RECORD, "evt_1 reconciled"), (message, "evt_1 redacted")] {
-        let (api, server) = serve(&GITLAB, &format!("reconcile.resend = false\n{effect}"));
+        let (api, server) = serve(
+            &GITLAB,
+            &format!("# accept: ignored_key\nreconcile.resend = false\n{effect}"),
+        );
         let mut event = api.event(1);
         event.body["user"] = json!({ "email": "ada@example.com" });
         api.account().record(event);

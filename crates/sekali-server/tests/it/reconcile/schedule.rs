@@ -144,7 +144,7 @@ fn a_reconcile_of_their_time_settles_lost_deliveries() {
 fn a_log_of_deliveries_needs_no_first_webhook() {
     let (api, server) = serve(
         &GITHUB,
-        &format!("{EVERY_SECOND}reconcile.resend = false\n{RECORD}"),
+        &format!("{EVERY_SECOND}# accept: ignored_key\nreconcile.resend = false\n{RECORD}"),
     );
     api.lose(1);
     eventually("it is filled in", || {

@@ -20,7 +20,7 @@ fn types_that_the_endpoint_does_not_get_are_ignored() {
 
 #[test]
 fn resends_can_be_turned_off() {
-    let (api, server) = serve(&GITHUB, "reconcile.resend = false");
+    let (api, server) = serve(&GITHUB, "# accept: ignored_key\nreconcile.resend = false");
     set_key(&server, WRITE_KEY);
     api.lose(1);
     assert_eq!(missing(&server, &["--fill"]), "evt_1 reconciled");

@@ -118,6 +118,9 @@ fn a_database_of_0_1_5_keeps_working(store: &TestStore) {
         assert_has(&status, problem);
     }
 
+    server.start.succeeds(&["rebuild", "invoices", "--yes"]);
+    assert!(!server.start.fails(&["status"]).contains("wrong_units"));
+
     // The held message is found again, an hour before its recheck.
     store.run(
         "update webhook_outbox set next_attempt_at = 9000000000000 where held_for is not null",
@@ -166,17 +169,17 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
         .replace(":8002", &format!(":{}", handlers.port()))
         .replace(":8003", &format!(":{}", mirrors.port()));
 
-    // It starts although `notes` lacks a column, because the effect once fitted.
+    // An upgrade needs tables that fit. Events were held for this one.
+    assert_has(&receiver(store, &config).refusal(), "title");
+    store.run("alter table notes rename column heading to title");
+
     // Workers would postpone the events.
     let mut idle = receiver(store, &format!("{config}\n[worker]\ncount = 0")).serve();
     assert_eq!(state(&idle, "held"), ["received", "effect_failed"]);
     assert_eq!(state(&idle, "waiting"), ["received", "waiting_for_row"]);
-    let status = idle.start.fails(&["status"]);
-    assert_has(&status, "upsert notes no longer fits its table");
     idle.terminate();
     idle.wait_ended();
 
-    store.run("alter table notes rename column heading to title");
     store.run("insert into authors values ('a-2')");
     let server = receiver(store, &config).serve();
     assert_orders_continue(store, &server);
@@ -199,7 +202,11 @@ fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Serve
 
 /// Returns the file with which a release wrote its databases, after the upgrade step.
 pub(crate) fn upgraded_config(release: &str) -> String {
-    let config = released(release, "databases/sekali.toml");
+    // Its source `hasty` is meant to wait in vain, and `invoices` had the wrong unit.
+    let config = released(release, "databases/sekali.toml").replace(
+        "total = \"/data/object/total\"",
+        "total = { from = \"/data/object/total\", minor_units = \"literal:USD\" }",
+    ) + "# accept: guarded_wait\n";
     if config.contains("edition = 2") {
         return config;
     }

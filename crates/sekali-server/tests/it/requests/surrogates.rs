@@ -45,7 +45,7 @@ fn a_lone_surrogate_in_the_entity_id_is_refused() {
             "{half}"
         );
     }
-    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
+    assert_eq!(server.status("e"), "dead_letter");
     assert_lives(&server, "after");
 }
 

@@ -30,7 +30,7 @@ const UNUSABLE: [(&[u8], &str); 12] = [
 ];
 
 #[test]
-fn unusable_deliveries_are_refused_the_same_way_each_time() {
+fn unusable_deliveries_are_stored_once_and_answered_the_same_way_each_time() {
     let server = Server::start(ORDERS);
     for (number, (body, reason)) in UNUSABLE.into_iter().enumerate() {
         let id = format!("evt_{number}");
@@ -40,7 +40,8 @@ fn unusable_deliveries_are_refused_the_same_way_each_time() {
             assert_eq!(says, format!("400 rejected_malformed {reason}"), "{text}");
         }
     }
-    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
+    let dead = "select count(*) from webhook_inbox where processing_status = 'dead_letter'";
+    assert_eq!(server.count(dead, &[]), UNUSABLE.len() as i64);
     assert_lives(&server, "after");
     server.wait_applied();
     assert_eq!(
@@ -69,14 +70,15 @@ fn unusable_deliveries_are_reported_separately_from_unsigned_ones() {
     }
     // Unverified requests are not logged at this level, so a flood of them cannot fill the disk.
     assert!(!server.log().contains("signature_wrong"));
-    let valid = "select count(*) from webhook_deliveries where outcome = 'rejected_malformed' and signature_valid = 1";
+    let valid =
+        "select count(*) from webhook_deliveries where http_status = 400 and signature_valid = 1";
     eventually("the rows are written", || {
         server.count(valid, &[]) == UNUSABLE.len() as i64
     });
 }
 
 #[test]
-fn a_source_may_store_unusable_deliveries_with_the_reason() {
+fn a_source_may_acknowledge_unusable_deliveries() {
     let server = Server::start(&orders_with("unusable = \"store\""));
     for (number, (body, reason)) in UNUSABLE.into_iter().enumerate() {
         let id = format!("evt_{number}");

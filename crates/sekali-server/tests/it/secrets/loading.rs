@@ -1,6 +1,6 @@
 //! Loading secrets from the environment and from files.
 
-use crate::support::{ORDERS, Server, Start, hook, order};
+use crate::support::{ORDERS, Server, Start, assert_has, hook, order};
 
 fn from_file(content: &str) -> Start {
     let config = ORDERS.replace("env:ORDERS_SECRET", "file:secret.txt");
@@ -138,8 +138,8 @@ fn a_secret_in_place_of_its_variable_s_name_is_not_printed() {
 }
 
 #[test]
-fn check_warns_if_any_secret_can_sign_for_the_tenant_in_the_url() {
-    for (secrets, scope, warns) in [
+fn check_fails_if_any_secret_can_sign_for_the_tenant_in_the_url() {
+    for (secrets, scope, fails) in [
         (2, "tail:0", true),
         (2, "query:shop", true),
         (2, "/shop", false),
@@ -149,7 +149,11 @@ fn check_warns_if_any_secret_can_sign_for_the_tenant_in_the_url() {
         let config = format!(
             "[[source]]\nid = 'shops'\nscheme = 'timestamped'\nsecrets = {secrets:?}\nmap = {{ event_id = '/id', scope = '{scope}' }}\n"
         );
-        let printed = Start::new(&config).succeeds(&["check", "--strict"]);
-        assert_eq!(printed.contains("[tenant_from_url]"), warns, "{printed}");
+        let start = Start::new(&config);
+        if fails {
+            assert_has(&start.fails(&["check"]), "[tenant_from_url]");
+        } else {
+            start.succeeds(&["check"]);
+        }
     }
 }

@@ -10,14 +10,15 @@ on_each_store! {
 
 fn a_wrong_ending_fails_until_an_expected_file_has_it(store: &TestStore) {
     let setup = Setup::new(store, TABLES);
-    setup.configure("midtrans", ORDERS);
+    let without_attempts = STATES.replace("states.attempt = '/transaction_id'", "");
+    setup.configure("midtrans", &format!("{ORDERS}{without_attempts}"));
     let options = "--scenario two-attempts --expect rows.toml";
     setup.test(&format!("{options} --update")).expect(
         1,
         &[
             "orders:\n  id = \"order-1\", status = \"expire\"\n",
             "status is \"expire\" after the story, and \"settlement\" in its final event",
-            "remedy: add `states`",
+            "remedy: remove the effect's `states`",
         ],
     );
     setup
@@ -25,7 +26,7 @@ fn a_wrong_ending_fails_until_an_expected_file_has_it(store: &TestStore) {
         .expect(0, &["does not show it, as rows.toml expects"]);
     setup.write("rows.toml", "");
     setup.test(options).expect(1, &["FAULT ending"]);
-    setup.configure("midtrans", &format!("{ORDERS}{STATES}"));
+    setup.configure("midtrans", ORDERS);
     setup
         .test("--scenario two-attempts")
         .expect(0, &["ok    ending"]);

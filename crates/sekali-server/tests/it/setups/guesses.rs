@@ -33,10 +33,8 @@ fn a_guess_fails_until_its_mark_is_deleted(store: &TestStore) {
         "customers.is_active starts as \"false\"",
         "customers.tier starts as \"\"",
     ];
-    setup.run("check").expect(0, &marks);
-    setup
-        .run("check --strict")
-        .expect(1, &["allows no guesses"]);
+    setup.run("check").expect(1, &marks);
+    setup.run("serve").expect(4, &marks);
     setup
         .test("--scenario customer")
         .expect(1, &marks)

@@ -382,8 +382,7 @@ fn a_shops_orders_keep_their_key_their_local_times_and_their_own_states() {
         "orders.status is not written",
         "\n#   \"settlement\" is stored as \"shipped\" in 104 rows",
         "\n# status = { from = ",
-        "\nstates.keep_after_payment = true",
-        "states.order = [\"unpaid\", ",
+        "\nstates.attempt = \"/transaction_id\"",
     ] {
         assert_has(&file, text);
     }

@@ -1,4 +1,4 @@
-//! Right configurations pass, and each ordinary mistake in one is named by `check --strict=all` or
+//! Right configurations pass, and each ordinary mistake in one is named by `check --strict` or
 //! by `test`.
 
 use super::{Setup, for_each};
@@ -66,7 +66,6 @@ pub(super) const STATES: &str = "
     states.order = ['pending', 'expire', 'capture', 'settlement', 'refund']
     states.paid = ['settlement', 'capture']
     states.refunded = ['refund']
-    states.keep_after_payment = true
     states.failed = ['expire']";
 
 /// A part of a right configuration, what a user writes in its place, and what Sekali must then
@@ -116,10 +115,9 @@ const NOTED_IN_BILLING: [Mistake; 3] = [
 ];
 
 #[rustfmt::skip]
-const IN_ORDERS: [Mistake; 12] = [
+const IN_ORDERS: [Mistake; 11] = [
     ["key.id", "columns.total = { from = '/gross_amount', minor_units = 'literal:USD' }\nkey.id", "[wrong_units]"],
     ["key.id", "columns.total = { from = '/gross_ammount', missing = 'keep' }\nkey.id", "did you mean /gross_amount?"],
-    [STATES, "", "[missing_states]"],
     ["states.attempt = '/transaction_id'", "", "FAULT ending"],
     ["attempt = '/transaction_id'", "attempt = '/order_id'", "FAULT ending"],
     ["'settlement', 'capture']", "'settlement']", "in states.paid, but not capture"],
@@ -140,7 +138,7 @@ fn judge(preset: &str, effects: &str, scenario: &str) -> (bool, String) {
         "before.sql",
         "insert into users values ('cus_Example1', 0, null)",
     );
-    let checked = setup.run("check --strict=all");
+    let checked = setup.run("check --strict");
     let tested = setup.test(&format!("--before before.sql --scenario {scenario}"));
     (
         checked.code != 0 || tested.code != 0,
@@ -183,16 +181,6 @@ fn mistakes_that_may_be_meant_are_notes() {
 }
 
 #[test]
-fn a_file_that_passed_a_strict_check_still_does() {
-    let store = TestStore::sqlite();
-    let setup = Setup::new(&store, TABLES);
-    for [part, written, _] in IN_BILLING {
-        setup.configure("stripe", &BILLING.replace(part, written));
-        setup.run("check --strict").expect(0, &[]);
-    }
-}
-
-#[test]
 fn a_type_that_the_provider_has_added_since_can_be_used() {
     let store = TestStore::sqlite();
     let setup = Setup::new(&store, TABLES);
@@ -215,5 +203,5 @@ fn a_type_that_the_provider_has_added_since_can_be_used() {
         .expect(0, &["`when` matched no event with customer.merged"]);
     // Xendit's list of types is not known to be complete.
     setup.configure("xendit", effect);
-    setup.run("check --strict=all").expect(0, &[]);
+    setup.run("check --strict").expect(0, &[]);
 }

@@ -107,7 +107,7 @@ const QUESTIONS: &[Question] = &[
         "--preset midtrans --table orders",
         "create table orders (order_id text primary key, buyer text not null, status text not null)",
         1,
-        &["kind = \"update\"", "because a new row needs orders.buyer", "\nstates.keep_after_payment = true"],
+        &["kind = \"update\"", "because a new row needs orders.buyer", "\n# states.keep = "],
     ),
     (
         "--preset stripe --table users --object customer",
@@ -205,38 +205,36 @@ fn advice_names_only_options_that_were_not_given() {
 }
 
 #[test]
-fn check_names_a_subscription_on_a_users_row_and_an_overwritten_state() {
+fn check_names_a_subscription_on_a_users_row() {
     let store = TestStore::sqlite();
     let setup = Setup::new(
         &store,
         "create table users (customer text primary key, subscription text unique, status text)",
     );
-    let warns = |preset: &str, effect: &str| {
+    let fails = |preset: &str, effect: &str| {
         setup.configure(preset, &format!("[[source.effect]]\n{effect}"));
-        let printed = setup.run("check").expect(0, &[]).text.clone();
-        printed.contains("[several_subscriptions]") || printed.contains("[own_state_overwritten]")
+        let checked = setup.run("check");
+        assert_eq!(
+            checked.text.contains("[several_subscriptions]"),
+            checked.code != 0,
+            "{}",
+            checked.text
+        );
+        checked.code != 0
     };
 
     let update = "kind = 'update'\nwhen = ['customer.subscription.*']\ntable = 'users'\ncolumns.status = '/data/object/status'\n";
-    assert!(warns(
+    assert!(fails(
         "stripe",
         &format!("{update}key.customer = '/data/object/customer'")
     ));
-    assert!(!warns(
+    assert!(!fails(
         "stripe",
         &format!("{update}key.subscription = '/data/object/id'")
     ));
     let statement = "kind = 'sql'\nwhen = ['customer.subscription.deleted']\norder = 'none'\nno_row = 'skip'\nparameters.id = '/data/object/customer'\n\
         statements = [\"update users set status = 'free' where customer = :id\"]";
-    assert!(warns("stripe", statement));
-
-    let order = "kind = 'update'\ntable = 'users'\nkey.customer = '/order_id'\ncolumns.status = '/transaction_status'\n\
-        states.state = '/transaction_status'\nstates.order = ['capture', 'settlement']\nstates.paid = ['settlement', 'capture']\n";
-    assert!(warns("midtrans", order));
-    assert!(!warns(
-        "midtrans",
-        &format!("{order}states.keep_after_payment = false")
-    ));
+    assert!(fails("stripe", statement));
 }
 
 #[test]

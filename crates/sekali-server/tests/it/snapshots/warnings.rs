@@ -14,10 +14,9 @@ fn check_and_doctor(transcript: &mut Transcript<'_>) {
     transcript.run_both("doctor");
 }
 
-/// Records only the verdict of the strict checks, since they print the same warnings.
-fn strict_checks(transcript: &mut Transcript<'_>) {
-    transcript.run_filtered("check --strict", &["stderr: ", "can be used"]);
-    transcript.run_filtered("check --strict=all", &["stderr: ", "can be used"]);
+/// Records only the verdict of a strict check, since it prints the same warnings.
+fn strict_check(transcript: &mut Transcript<'_>) {
+    transcript.run_filtered("check --strict", &["stderr: error: the", "can be used"]);
 }
 
 #[test]
@@ -26,12 +25,18 @@ fn of_settings() {
     let mut transcript = Transcript::of("settings", &store);
     let secret = transcript.start().folder.path().join("secret.txt");
     std::fs::set_permissions(secret, Permissions::from_mode(0o666)).unwrap();
-    transcript.serve(|server| run(&server.start, "reload"));
+    transcript.run("serve");
     check_and_doctor(&mut transcript);
-    strict_checks(&mut transcript);
 
     transcript.edit_config("# sekali-guess:", "#");
-    strict_checks(&mut transcript);
+    transcript.edit_config(
+        "id = \"no-ids\"",
+        "id = \"no-ids\"\nmap.event_id = \"none\"",
+    );
+    let meant = "'ignored_key', 'implicit_missing', 'odd_event_type', 'tenant_from_url', 'transition_race', 'writable_secret'";
+    transcript.edit_config("accept = [", &format!("accept = [{meant}, "));
+    transcript.serve(|server| run(&server.start, "reload"));
+    strict_check(&mut transcript);
     transcript.assert();
 }
 
@@ -39,9 +44,8 @@ fn of_settings() {
 fn of_effects() {
     let store = TestStore::sqlite();
     let mut transcript = Transcript::of("effects", &store);
-    transcript.serve(|server| run(&server.start, "reload"));
+    transcript.run("serve");
     check_and_doctor(&mut transcript);
-    strict_checks(&mut transcript);
     transcript.assert();
 }
 
@@ -58,7 +62,6 @@ fn of_stored_events() {
 
     store.run("alter table users rename to accounts");
     transcript.edit_config("table = \"users\"", "table = \"accounts\"");
-    transcript.serve(|server| run(&server.start, "reload"));
     check_and_doctor(&mut transcript);
     transcript.run_both("status");
 
@@ -91,7 +94,7 @@ fn of_tables_and_grants_on_postgres() {
     let as_receiver = store.url.replace("//postgres@", "//snapshot_receiver@");
     transcript.edit_config(&store.url, &as_receiver);
     transcript.run_both("check");
-    strict_checks(&mut transcript);
+    strict_check(&mut transcript);
     // Its other lines are about the settings of the shared server.
     transcript.run_filtered("doctor", &["]"]);
     transcript.run_both("status");
@@ -114,22 +117,6 @@ fn of_schemas_on_postgres() {
     transcript.run_both("check");
     // Its other lines are about the settings of the shared server.
     transcript.run_filtered("doctor", &["]"]);
-    transcript.assert();
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn of_tls_on_postgres() {
-    let server = sekali_testkit::postgres::Postgres::start(&[]);
-    let url = server
-        .database()
-        .replace("sslmode=disable", "channel_binding=require");
-    let _server = crate::databases::logins::restart_with_tls(server);
-    let mut store = TestStore::sqlite();
-    store.settings = format!("url = {url:?}\nallow_unsafe_durability = true");
-    let mut transcript = Transcript::of("postgres-tls", &store);
-    transcript.run_filtered("check", &["database_tls"]);
-    transcript.run_filtered("check --json", &["\"database_tls\""]);
     transcript.assert();
 }
 
@@ -167,22 +154,4 @@ fn of_the_server_s_settings_on_mysql() {
     let mut transcript = Transcript::of("mysql", &store);
     transcript.run_both("check");
     transcript.assert();
-}
-
-mod poolers {
-    use sekali_testkit::pgbouncer::PgBouncer;
-    use sekali_testkit::postgres;
-
-    use super::{Kind, TestStore, Transcript};
-
-    #[test]
-    #[ignore = "needs PgBouncer"]
-    fn of_an_undeclared_one() {
-        let store = TestStore::on(Kind::Postgres);
-        let pooler = PgBouncer::start(postgres::server(), &["pool_mode = transaction"]);
-        let mut transcript = Transcript::of("pooler", &store);
-        transcript.edit_config(&store.url, &pooler.url(&store.url));
-        transcript.run_both("check");
-        transcript.assert();
-    }
 }

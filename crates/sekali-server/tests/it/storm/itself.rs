@@ -75,6 +75,7 @@ fn a_form_gets_new_bodies_and_a_recent_event_is_overtaken() {
         revision = 4
         secrets = ['env:ORDERS_SECRET']
         public_url = 'https://shop.example/hooks/twilio'
+        # accept: mixed_objects
         effect = [{ kind = 'upsert', table = 't', order = 'none', key.id = 'form:MessageSid', columns.status = 'form:MessageStatus' }]
         [[source]]
         id = 'stripe'
@@ -134,7 +135,8 @@ fn effects_that_are_skipped_as_late_do_not_pass() {
         when = ['customer.*']
         order = 'latest_wins'
         no_row = 'wait'
-        statements = ['update accounts set status = :status']
+        # accept: ordered_by_entity, several_subscriptions
+statements = ['update accounts set status = :status']
         parameters.status = '/data/object/status'
         [[source.effect]]
         kind = 'sql'

@@ -69,7 +69,7 @@ fn no_handler_outlasts_the_warm_up_a_case_or_an_attack() {
     arguments.extend("--only duplicates-1 --only forged --only expired".split(' '));
     let ended = Ended::of(&server.start, &arguments);
 
-    ended.expect(1, &["because of follow_states", "ok    duplicates"]);
+    ended.expect(1, &["handlers follow payment states", "ok    duplicates"]);
     assert_eq!(faults(&ended), "forged expired");
     assert_eq!(server.count("select max(unfinished) from resets", &[]), 0);
 }

@@ -8,6 +8,7 @@ use rusqlite::{OpenFlags, ToSql};
 
 use super::start::{Process, complete};
 use super::steps::Steps;
+use super::with_accepted;
 use super::{Connection, PATIENCE, Reply, Start, eventually, until_drained};
 
 /// A server that runs until it is dropped.
@@ -45,6 +46,16 @@ impl Server {
     /// Returns the URL of a path.
     pub(crate) fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.process.address)
+    }
+
+    /// Copies the config file with the port that the server has got, so that `sekali send --source`
+    /// finds it. Returns the copy's name.
+    pub(crate) fn config_with_address(&self) -> &'static str {
+        let listen = format!("listen = \"{}\"", self.address());
+        let config = self.start.read("sekali.toml");
+        let copy = config.replacen("listen = \"127.0.0.1:0\"", &listen, 1);
+        std::fs::write(self.folder().join("sender.toml"), copy).unwrap();
+        "sender.toml"
     }
 
     /// Returns the folder of the config file and the database.
@@ -221,7 +232,11 @@ impl Server {
 
     /// Changes the config file for the next start.
     pub(crate) fn reconfigure(&self, config: &str) {
-        std::fs::write(self.folder().join("sekali.toml"), complete(config)).unwrap();
+        std::fs::write(
+            self.folder().join("sekali.toml"),
+            with_accepted(&complete(config)),
+        )
+        .unwrap();
     }
 
     /// Runs statements beside the server, as the owner of the user's tables does.

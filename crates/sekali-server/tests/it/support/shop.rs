@@ -78,7 +78,7 @@ impl<'s> Shop<'s> {
         let config = self.server.start.read("sekali.toml");
         assert_has(&config, old);
         let path = self.server.folder().join("sekali.toml");
-        std::fs::write(path, config.replace(old, new)).unwrap();
+        std::fs::write(path, super::with_accepted(&config.replace(old, new))).unwrap();
     }
 
     /// Makes the server store events without applying them, as if they were in a backlog.

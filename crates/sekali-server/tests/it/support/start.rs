@@ -11,6 +11,9 @@ use tempfile::TempDir;
 use super::steps::Steps;
 use super::{ORDERS, ORDERS_SECRET, PATIENCE, RESEARCH_SECRET, SCHEMA, Server};
 
+/// The variable with which Sekali ends itself before it calls any address but loopback.
+pub(crate) const LOOPBACK_ONLY: (&str, &str) = ("SEKALI_TEST_LOOPBACK_ONLY", "1");
+
 /// A builder for a [`Server`].
 pub(crate) struct Start {
     pub(crate) folder: TempDir,
@@ -123,8 +126,33 @@ impl Start {
 
     /// Writes a file into the folder.
     pub(crate) fn file(self, name: &str, content: impl AsRef<[u8]>) -> Self {
+        let content = match str::from_utf8(content.as_ref()) {
+            Ok(config) if name == "sekali.toml" => with_accepted(config).into_bytes(),
+            _ => content.as_ref().to_vec(),
+        };
         std::fs::write(self.folder.path().join(name), content).unwrap();
         self
+    }
+
+    /// Keeps a file that `init` has written for Midtrans from asking its API.
+    pub(crate) fn without_api(self) -> Self {
+        let config = self.read("sekali.toml");
+        let preset = "preset = \"midtrans\"\n";
+        if !config.contains(preset) {
+            return self;
+        }
+
+        let asks_api = |table: &&str| {
+            ["source.api]", "source.reconcile]", "source.import]"]
+                .iter()
+                .any(|name| table.starts_with(name))
+        };
+        let tables = config.split("\n[").filter(|table| !asks_api(table));
+        let config = Vec::from_iter(tables).join("\n[");
+        self.file(
+            "sekali.toml",
+            config.replace(preset, &format!("{preset}fetch = false\n")),
+        )
     }
 
     /// Deletes the marks that `init` has written into a file, as a user does who agrees with its
@@ -155,6 +183,7 @@ impl Start {
             .args(arguments)
             .current_dir(self.folder.path())
             .env_clear()
+            .envs([LOOPBACK_ONLY])
             .envs(self.env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -330,4 +359,22 @@ fn ready(line: &str) -> Option<Addresses> {
             .map(|(_, rest)| rest.split([' ', '"']).next().unwrap_or_default().to_owned())
     };
     Some((field("address")?, field("internal")?))
+}
+
+/// Collects the comments `# accept: CODE, …` into the file's `check.accept`.
+///
+/// Many tests show what a risky setting does, and their files are put together from pieces. With
+/// such a comment, the piece that has the setting also accepts its error.
+pub(crate) fn with_accepted(config: &str) -> String {
+    let lines = config
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("# accept: "));
+    let codes = Vec::from_iter(lines.flat_map(|codes| codes.split(", ")));
+    if codes.is_empty() {
+        return config.to_owned();
+    }
+
+    let rest = config.split_inclusive('\n');
+    let rest = String::from_iter(rest.filter(|line| !line.starts_with("check.accept = ")));
+    format!("check.accept = {codes:?}\n{rest}")
 }

@@ -63,6 +63,7 @@ impl Business {
         command
             .args(line.split(' '))
             .current_dir(self.page.folder.path())
+            .envs([crate::support::LOOPBACK_ONLY])
             .envs(self.page.env.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -224,7 +224,7 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
     shop.succeeds("events replay o2 --force --because test");
     store.wait_applied();
     store.run("delete from payments");
-    shop.succeeds("rebuild payments");
+    shop.succeeds("rebuild payments --yes");
     assert_eq!(rows(), all);
     shop.succeeds("entities erase shops --tenant b --yes");
     assert_eq!(

@@ -130,8 +130,8 @@ fn warning(effect: &str) -> Option<String> {
         "{}\n[[source.effect]]\nname = \"tried\"\n{effect}\n{app}",
         config("")
     );
-    let report: serde_json::Value =
-        serde_json::from_str(&start(&file).succeeds(&["check", "--json"])).unwrap();
+    let checked = start(&file).command(&["check", "--json"]).output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&checked.stdout).unwrap();
     let warnings = report["warnings"].as_array().unwrap();
     let found = warnings
         .iter()
@@ -141,7 +141,7 @@ fn warning(effect: &str) -> Option<String> {
 }
 
 #[test]
-fn every_way_to_another_tenant_s_rows_is_a_warning() {
+fn every_way_to_another_tenant_s_rows_is_reported() {
     let row = |key: &str, by: &str| {
         format!(
             "kind = 'update'\ntable = 'payments'\nkey = {{ order_id = '/order'{key} }}\ncolumns.paid_by = {by}"
@@ -265,18 +265,21 @@ fn a_statement_that_has_the_tenant_may_still_reach_another_s_row() {
 }
 
 #[test]
-fn the_warning_fails_a_strict_check_until_each_effect_is_accepted() {
+fn an_effect_is_an_error_and_a_forward_a_warning_until_each_is_accepted() {
     let forward = "mode = 'sync'\nforward = { format = 'app', url = 'http://127.0.0.1:9/', secret = 'env:APP_SECRET' }";
     let file = config(forward).replace("shop_id = \"event:scope\"", "shop_id = \"/shop\"");
     let accepting = |list: &str| start(&format!("{file}\n[check]\naccept = {list}"));
 
     let both = r#"["unchecked_tenant:forward", "unchecked_tenant:upsert payments"]"#;
-    accepting("[]").succeeds(&["check"]);
-    assert_has(&accepting("[]").fails(&["check", "--strict"]), both);
+    let effect = r#""unchecked_tenant:upsert payments""#;
+    for list in ["[]", "['unchecked_tenant']", "['unchecked_tenant:forward']"] {
+        assert_has(&accepting(list).fails(&["check"]), effect);
+    }
+    let only_effect = accepting(&format!("[{effect}]"));
+    only_effect.succeeds(&["check"]);
     assert_has(
-        &accepting("['unchecked_tenant']").fails(&["check", "--strict"]),
-        both,
+        &only_effect.fails(&["check", "--strict"]),
+        "unchecked_tenant:forward",
     );
-    accepting("['unchecked_tenant:forward']").fails(&["check", "--strict"]);
     accepting(both).succeeds(&["check", "--strict"]);
 }

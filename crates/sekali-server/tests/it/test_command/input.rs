@@ -146,7 +146,7 @@ fn addresses_and_urls_come_from_the_environment() {
     let config = format!(
         "[server]\nlisten = 'env:LISTEN'\ninternal_listen = 'env:INTERNAL'\npublic_url = 'env:PUBLIC'\n[admin]\nlisten = 'env:ADMIN'\n\
          [store]\nsetup = 'schema.sql'\n[[destination]]\nid = 'app'\nkind = 'http'\nurl = 'env:APP'\nsecret = 'env:KEY'\n{ORDERS}\n\
-         [[source]]\nid = 'sync'\nunsigned = true\nmode = 'sync'\npublic_url = 'env:OWN'\nforward = {{ url = 'env:FORWARD', secret = 'env:KEY' }}"
+         [[source]]\nid = 'sync'\nunsigned = true\nmap.event_id = 'none'\nmode = 'sync'\npublic_url = 'env:OWN'\nforward = {{ url = 'env:FORWARD', secret = 'env:KEY' }}"
     );
     let port = sekali_testkit::free_port();
     let (listen, app) = (format!("127.0.0.1:{port}"), "http://127.0.0.1:1/");

@@ -16,8 +16,10 @@ kind = 'transition'
 state = '/status'
 values = { capture = 'PAID', settlement = 'PAID', deny = 'FAILED', expire = 'EXPIRED', refund = 'REFUNDED' }
 initial = 'PENDING'
+# accept: transition_race
 transitions = { PENDING = ['PAID', 'FAILED', 'EXPIRED'], FAILED = ['PAID'], PAID = ['REFUNDED'] }
 wait = '300ms'
+# accept: transition_race
 table = 'orders'
 key = { id = '/order' }
 column = 'status'

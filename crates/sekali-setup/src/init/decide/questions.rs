@@ -228,7 +228,7 @@ pub(crate) fn summary(effects: &str) -> String {
     }
 
     format!(
-        "these questions are open; `check --strict` and `test` fail until you delete their lines, \
+        "these questions are open; `serve`, `check` and `test` fail until you delete their lines, \
          which begin with `{GUESS_MARK}`\n {}\n\n",
         questions.join("\n ")
     )

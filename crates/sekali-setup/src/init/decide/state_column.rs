@@ -242,19 +242,6 @@ impl Matcher<'_> {
         mapped: &MappedColumn,
         mut stored: Vec<String>,
     ) -> Option<String> {
-        const REPLACEABLE: [&str; 10] = [
-            "",
-            "new",
-            "created",
-            "open",
-            "pending*",
-            "unpaid",
-            "*waiting*",
-            "paid",
-            "failed",
-            "expired",
-        ];
-
         let column = &mapped.column;
         let default = self.column(column)?.default.as_deref();
         let known_states = self
@@ -265,17 +252,14 @@ impl Matcher<'_> {
             .chain(&self.object.seen_states)
             .flat_map(|state| state.split(':'))
             .filter(|state| *state != "*");
-        let patterns: Vec<String> = known_states
-            .chain(REPLACEABLE)
-            .map(str::to_lowercase)
-            .collect();
+        let patterns: Vec<String> = known_states.map(str::to_lowercase).collect();
 
         stored.retain(|value| {
             let is_replaceable = patterns
                 .iter()
                 .any(|pattern| matches_pattern(pattern, &value.to_lowercase()));
             let is_default = default.is_some_and(|sql| sql.contains(&format!("'{value}'")));
-            !is_replaceable && !is_default
+            !is_replaceable && !is_default && !sekali_sources::is_replaceable_status(value)
         });
         if stored.is_empty() {
             return None;

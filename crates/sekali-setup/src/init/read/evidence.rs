@@ -272,7 +272,7 @@ fn advice(finder: Finder<'_>) -> String {
     } else {
         "run init again with --sample and a file of many events or objects"
     }];
-    if finder.init.api_key.is_none() && api::has_objects(finder.preset) {
+    if finder.init.given_api_key().is_none() && api::has_objects(finder.preset) {
         ways.push("pass --api-key");
     }
     ways.join(", or ")
@@ -307,7 +307,7 @@ async fn objects(
         is_meant && source.api.is_some()
     });
     let drafted;
-    let (config, id) = match (existing, &init.api_key) {
+    let (config, id) = match (existing, init.given_api_key()) {
         (Some(source), _) => (config, &*source.id),
         (None, Some(reference)) => {
             let source = file::source(init, preset, "UNUSED") + &api::key_table(reference);

@@ -73,8 +73,6 @@ pub(crate) struct Object {
     /// For a field, the other one that a column of its name often holds.
     pub(crate) often_means: BTreeMap<String, String>,
     pub(crate) states: Option<PayloadStates>,
-    /// The jq filter that is true if a list is not complete, by the path of that list.
-    pub(crate) incomplete_if: BTreeMap<String, String>,
     /// Whether it is part of another object, which is the entity of its events.
     pub(crate) is_part: bool,
     /// What the preset says about it. `None` if only its name or a sample does.
@@ -441,11 +439,6 @@ impl Object {
             key: object.key.clone(),
             replaced_by: object.replaced_by.clone(),
             states: object.states.clone(),
-            incomplete_if: object
-                .incomplete_if
-                .iter()
-                .map(|(list, filter)| (format!("{}{list}", object.at), filter.clone()))
-                .collect(),
             formerly: object.formerly.clone(),
             current: object.current.clone(),
             changed: object.changed.clone(),

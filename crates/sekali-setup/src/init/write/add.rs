@@ -335,8 +335,9 @@ impl Draft {
             .iter()
             .flat_map(|effect| effect.looked_up())
             .any(|other| is_same_table(other, table));
-        self.text = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
+        let longer = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
             .context(UNUSUAL)?;
+        self.text = super::states::without_defaults(longer, self.index, &self.text);
         if let Some(sql) = &plan.schema {
             self.add_setup(sql.clone())?;
         }
@@ -540,7 +541,7 @@ impl Draft {
             } else {
                 ""
             };
-            return format!("{about_api}next:\n{app_steps}{migrate}  sekali check --strict");
+            return format!("{about_api}next:\n{app_steps}{migrate}  sekali check");
         };
 
         init.environment.unwrap_or_default().summary(self.added)

@@ -120,6 +120,12 @@ pub(crate) fn summary(preset: Option<&'static Preset>, reference: Option<&str>) 
         return String::new();
     };
     let what = checks.description();
+    if reference.is_some() && checks.objects.confirms() {
+        return format!(
+            "the server {what}. A sandbox key needs api.url. To try events of `sekali send`, which \
+             the API does not know, write fetch = false\n\n"
+        );
+    }
     if reference.is_some() {
         return format!("to find lost webhooks, the server {what}\n\n");
     }
@@ -146,6 +152,13 @@ pub(crate) fn confirms_deliveries(
             .is_some_and(|checks| checks.needs_fetch())
 }
 
+/// Returns the reference of the API key, if the provider's API has to confirm each delivery.
+/// Such a provider signs with that key.
+pub(crate) fn confirming_key(preset: &'static Preset) -> Option<String> {
+    let confirms = ProviderChecks::of(preset)?.objects.confirms();
+    confirms.then(|| format!("env:{}", super::file::secret_name(preset.name)))
+}
+
 /// Returns the step that sets the key.
 pub(crate) fn next_step(preset: Option<&'static Preset>, reference: Option<&str>) -> String {
     let Some(reference) = reference else {
@@ -154,6 +167,10 @@ pub(crate) fn next_step(preset: Option<&'static Preset>, reference: Option<&str>
     let Some(checks) = preset.and_then(ProviderChecks::of) else {
         return String::new();
     };
+
+    if confirming_key(checks.preset).as_deref() == Some(reference) {
+        return String::new();
+    }
 
     let permission = checks.permission();
     match reference.strip_prefix("env:") {
@@ -226,7 +243,7 @@ impl ProviderChecks {
 
     fn api_table(&self, reference: &str) -> String {
         let mut text = format!("{}     # {}\n", key_table(reference), self.permission());
-        if self.needs_fetch() {
+        if self.needs_fetch() && !self.objects.confirms() {
             text +=
                 "fetch = true     # each notification runs only with what the API says about it\n";
         }

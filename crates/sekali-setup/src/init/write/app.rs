@@ -8,7 +8,6 @@ use clap::ValueEnum;
 use sekali_access::tokens::new_secret;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_sources::Source;
-use sekali_verify::Preset;
 
 use self::drizzle::Drizzle;
 use self::files::AppFile;
@@ -467,17 +466,6 @@ pub(crate) fn add_effect(
     source.public_url = None;
     source.forward = None;
     let source = Source::without_secrets(source)?;
-
-    let payloads = source.preset.map(Preset::payloads).unwrap_or_default();
-    let has_states = payloads
-        .objects
-        .values()
-        .any(|object| object.states.is_some());
-    if has_states {
-        effect += "# `latest` handlers follow the provider's states, so a failed payment attempt \
-            does not undo a paid one.\n\
-            follow_states = true\n";
-    }
 
     let repeats = Repeats::of(&source);
     if let Some(repeats) = &repeats {

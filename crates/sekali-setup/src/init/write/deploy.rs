@@ -16,7 +16,7 @@ pub(crate) const HOST: &str = "host.docker.internal";
 
 pub(crate) const STEPS: &str = "\n\nfor the container, write those variables into .env, and start \
     it with `docker compose up --build`;\n\
-    run other commands in it, as in `docker compose run --rm sekali check --strict`";
+    run other commands in it, as in `docker compose run --rm sekali check`";
 
 /// Warns of the URLs in a config file that a container would send to itself.
 /// It names only lines, since a URL may have a password.

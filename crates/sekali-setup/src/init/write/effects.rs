@@ -137,14 +137,6 @@ pub(crate) fn list_effect(list: &ListMap, object: &Object) -> String {
         let _ = writeln!(text, "key.{} = {}", key.column, value(key, ""));
     }
 
-    if let Some(filter) = object.incomplete_if.get(each) {
-        let _ = writeln!(
-            text,
-            "# The provider sends only a part of a long list. Then no row is deleted.\n\
-             incomplete_if = {}",
-            quoted(filter)
-        );
-    }
     text.push_str(
         "# If the table has rows from before Sekali, this deletes those that a parent's newest \
          list lacks.\n\

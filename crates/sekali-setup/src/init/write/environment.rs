@@ -28,9 +28,9 @@ pub(crate) fn mark(preset: &Preset) -> Option<&'static EnvironmentMark> {
 }
 
 impl Choice {
-    /// Returns the line of the config file.
+    /// Returns the line of the config file. The default needs none.
     pub(crate) fn key(self, preset: &Preset) -> String {
-        if mark(preset).is_none() {
+        if self == Self::Live || mark(preset).is_none() {
             return String::new();
         }
         format!(
@@ -45,10 +45,12 @@ impl Choice {
             return String::new();
         };
         let effect = match self {
-            Self::Live => "run nothing; while you develop with test keys, write \"test\"",
-            Self::Test => "run, and live ones do not; write \"live\" before you go live",
+            Self::Live => {
+                "run nothing; while you develop with test keys, write environment = \"test\""
+            }
+            Self::Test => "run, and live ones do not; remove the key before you go live",
             Self::Any => "run like live ones",
         };
-        format!("environment = \"{self}\": test events (marked in {place}) {effect}\n\n")
+        format!("test events (marked in {place}) {effect}\n\n")
     }
 }

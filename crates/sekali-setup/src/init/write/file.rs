@@ -9,7 +9,7 @@ use sekali_verify::{Preset, Revision, Scheme};
 
 use super::app::{self, Application, Project, Target};
 use super::mirror::Mirror;
-use super::{api, edit};
+use super::{api, edit, states};
 use crate::init::decide::plan::InitPlan;
 use crate::init::read::finder::Finder;
 use crate::init::{Init, quoted};
@@ -111,6 +111,8 @@ pub(crate) async fn generate(
     config += &store;
     config += &footer(preset);
 
+    config = states::without_defaults(config, 0, "");
+
     let summary = match (init.app, &plan) {
         (Some(_), _) => app::add_effect(&mut config, 0, app::DESTINATION)?,
         (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
@@ -204,8 +206,7 @@ async fn store_table(database: &Config) -> String {
 /// Returns the comment that says where to learn more.
 fn footer(preset: Option<&Preset>) -> String {
     let mut text =
-        "\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n"
-            .to_owned();
+        "\n# `sekali check` validates this file. `sekali init -` shows every key.\n".to_owned();
     if let Some(Preset { name, .. }) = preset {
         let _ = writeln!(
             text,
@@ -225,7 +226,7 @@ fn custom_source(id: &str, secret: &str) -> String {
          # `sekali explain source.scheme` names others.\n\
          scheme = \"body-hmac\"\n\
          secrets = [\"env:{secret}\"]\n\
-         unusable = \"store\"     # events of other shapes are stored, not refused\n"
+         unusable = \"store\"     # events of other shapes get 2xx, and not 400\n"
     )
 }
 
@@ -316,7 +317,7 @@ pub(crate) fn next_steps(
     };
     format!(
         "next:\n\
-         {app_steps}{first}  sekali check --strict        # validate the configuration\n  \
+         {app_steps}{first}  sekali check                 # validate the configuration\n  \
          sekali serve                 # then configure {} to send to https://YOUR-HOST/hooks/{id}",
         preset.map_or("the provider", |preset| &preset.title)
     )

@@ -2,11 +2,20 @@
 
 use std::fmt::Write as _;
 
+use sekali_node::config::{Config, DEFAULT_FILE};
+use sekali_sources::{Effect, Source};
 use sekali_verify::{PayloadForm, PayloadObject, PayloadStates};
 
 use super::effects::{list, source};
 use crate::init::decide::columns::{MappedColumn, RowMap, is_filter};
 use crate::init::read::object::Object;
+
+const ORDER: &str = "# If times are equal or absent, the state that is later in `order` wins.\n";
+const ATTEMPTS: &str = "# A row can have several payment attempts. It shows the best: paid, then \
+    refunded, then pending, then failed.\n";
+const GUARD: &str = "# A late event does not undo a payment that the row had before Sekali.\n";
+/// The comments that are written above a key.
+const INTRODUCTIONS: [&str; 3] = [ORDER, ATTEMPTS, GUARD];
 
 /// Returns the value source of a payment attempt's id, if rows with this key can have several.
 pub(crate) fn attempt<'o>(object: &'o Object, key: &[MappedColumn]) -> Option<&'o str> {
@@ -23,7 +32,7 @@ pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         several => list(several),
     };
 
-    // The column's default, such as `unpaid`, goes first in `order`.
+    // The column's default, such as `open`, goes first in `order`.
     // If the shop resets an order to it, the next payment then replaces it.
     let state_column = state_columns(map).next();
     let is_known = |word: &str| {
@@ -36,23 +45,22 @@ pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
     if let Some(default) = state_column.and_then(|mapped| mapped.default.as_ref())
         && object.has_paid_states()
         && !is_known(default)
+        && !default.eq_ignore_ascii_case("unpaid")
     {
         order.insert(0, default.clone());
     }
 
     let mut text = format!(
-        "# If times are equal or absent, the state that is later in `order` wins.\n\
-         states.state = {state}\n\
+        "{ORDER}states.state = {state}\n\
          states.order = {}\n",
         list(&order)
     );
     let has_attempts = attempt(object, &map.key).is_some();
     if has_attempts && let Some(own) = &known.attempt {
-        text += "# A row can have several payment attempts. It shows the best: paid, then \
-            refunded, then pending, then failed.\n";
+        text += ATTEMPTS;
         let _ = writeln!(text, "states.attempt = {}", source(own));
     } else if object.has_paid_states() && can_guard(object, map) {
-        text += "# A late event does not undo a payment that the row had before Sekali.\n";
+        text += GUARD;
     } else {
         return text;
     }
@@ -67,13 +75,56 @@ pub(crate) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
         }
     }
     if state_column.is_some() {
-        text += "# After a payment, a value of your own in the state's column stays, until a \
-            refund, a chargeback or a void.\n";
-        text += "states.keep_after_payment = true\n";
-        text += "# For rows that were paid before Sekali, list those values.\n\
-            # states.keep = [\"SHIPPED\"]\n";
+        text += "# If rows from before Sekali have statuses that come after a payment, list them.\n\
+                 # states.keep = [\"SHIPPED\"]\n";
     }
     text
+}
+
+/// Removes the `states` keys that only repeat what the source gets from its preset.
+/// The lines that the file had `before` stay.
+pub(crate) fn without_defaults(mut text: String, source: usize, before: &str) -> String {
+    let read_states = |text: &str| {
+        let mut definition = Config::parse(text, DEFAULT_FILE)
+            .ok()?
+            .source
+            .into_iter()
+            .nth(source)?;
+        // Their variables may be unset.
+        definition.public_url = None;
+        definition.forward = None;
+        let source = Source::without_secrets(definition).ok()?;
+        let of_effect = |effect: &Effect| (effect.states().cloned(), effect.risks());
+        Some(Vec::from_iter(source.effects.iter().map(of_effect)))
+    };
+    if !text.contains("\nstates.") {
+        return text;
+    }
+    let Some(meant) = read_states(&text) else {
+        return text;
+    };
+
+    // The preset supplies the other keys only if `state` is not written, so that goes first.
+    for key in ["state", "order", "attempt", "paid", "refunded", "failed"] {
+        let shorter = without_key(&text, &format!("states.{key} = "), before);
+        if read_states(&shorter).as_ref() == Some(&meant) {
+            text = shorter;
+        }
+    }
+    text
+}
+
+/// Removes the new lines that begin with `start`, each with the comment that introduces it.
+fn without_key(text: &str, start: &str, before: &str) -> String {
+    let mut kept: Vec<&str> = Vec::new();
+    for line in text.split_inclusive('\n') {
+        if !line.starts_with(start) || before.contains(line) {
+            kept.push(line);
+        } else {
+            kept.pop_if(|last| INTRODUCTIONS.contains(last));
+        }
+    }
+    kept.concat()
 }
 
 /// Returns an object's states with the one that its refund's form adds.

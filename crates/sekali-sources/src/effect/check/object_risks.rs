@@ -177,7 +177,7 @@ impl Effect {
         ))
     }
 
-    /// Describes an effect that writes a payment's status in the order of time alone.
+    /// Describes statements that write a payment's status in the order of time alone.
     pub(crate) fn missing_states(
         &self,
         mapping: &Mapping,
@@ -190,12 +190,11 @@ impl Effect {
             .filter(|states| !states.paid.is_empty())?;
         let types = self.types_of(object);
         let updates = |kind: &ChangeKind| matches!(kind, ChangeKind::Update(_));
-        let overwrites = self.row().is_some()
-            || self
-                .statements()?
-                .changes()
-                .any(|change| updates(&change.kind));
-        if !overwrites || self.states().is_some() || types.is_empty() {
+        let overwrites = self
+            .statements()?
+            .changes()
+            .any(|change| updates(&change.kind));
+        if !overwrites || types.is_empty() {
             return None;
         }
 
@@ -225,8 +224,7 @@ impl Effect {
         Some(format!(
             "writes a payment's status from {status} without states, so a paid status can be \
              overwritten by another payment attempt that fails or expires later, or by an earlier \
-             state with the same time; use an upsert or update with states, as `sekali init` \
-             writes it"
+             state with the same time; use kind = \"update\", which follows the preset's states"
         ))
     }
 
@@ -251,7 +249,7 @@ impl Effect {
             });
         Some(format!(
             "has {} in states.paid, but not {}, which also means paid, so another payment attempt \
-             can overwrite that state; copy the states that `sekali init` writes",
+             can overwrite that state; add it, or remove the effect's states to get the preset's",
             listed.first()?,
             unlisted.first()?
         ))
@@ -316,7 +314,7 @@ impl Effect {
     }
 }
 
-fn is_id_of(key: &ValueDefinition, object: &PayloadObject) -> bool {
+pub(crate) fn is_id_of(key: &ValueDefinition, object: &PayloadObject) -> bool {
     match key.from.0.first() {
         Some(ValuePath::Field(FieldRef::Event(EventField::EntityId))) => !object.is_part,
         Some(path) => path.to_string().strip_prefix(&object.at) == Some(&object.id),

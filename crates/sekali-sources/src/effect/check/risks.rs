@@ -1,6 +1,7 @@
 //! Finds effects that are valid, but that may write wrong rows. It needs no database.
 
 use sekali_db::ChangeKind;
+use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::RowChange;
@@ -48,8 +49,6 @@ impl Effect {
                 ),
             );
         } else if self.is_ordered() && self.statements().is_some_and(Statements::has_adding_merge) {
-            // A merge has its own warning code. `check --strict` fails for the code above, and has
-            // to keep passing for files with such a merge.
             let message = "has order = \"latest_wins\", so late events skip its merge, and what they would add to a column is lost; \
                 write order = \"none\"";
             warn(WarningCode::LateMergeSkipped, message.to_owned());
@@ -65,18 +64,13 @@ impl Effect {
             );
             warn(WarningCode::UnknownParent, message);
         }
+        if let Some(problem) = self.unordered_status.clone() {
+            warn(WarningCode::MissingStates, problem);
+        }
         if let Some(problem) = self.states().and_then(|rule| rule.blind_spot.clone()) {
             warn(WarningCode::UnguardedState, problem);
         }
-        let is_update = self
-            .row()
-            .is_some_and(|row| row.change() == RowChange::Update);
-        if let Some(problem) = self
-            .states()
-            .and_then(|rule| rule.overwritten_value(is_update))
-        {
-            warn(WarningCode::OwnStateOverwritten, problem);
-        }
+        risks.extend(self.races());
 
         let Some(statements) = self.statements() else {
             return risks;
@@ -97,10 +91,42 @@ impl Effect {
                 condition reads a column that it sets. So a repeated event changes no row, waits, \
                 and runs again once that column changes; add table and key, so that the effect \
                 waits only for a missing row";
-            warn(WarningCode::GuardedWait, message.to_owned());
+            risks.push(self.warning(WarningCode::GuardedWait, message));
         }
         risks
     }
+
+    /// Reports each pair of transitions whose arrival order decides the entity's final state.
+    /// That is an error if a payment can lose.
+    fn races(&self) -> impl Iterator<Item = Warning> {
+        let races = self.machine().map(Machine::races).unwrap_or_default();
+        races.into_iter().map(|race| {
+            let [one, other] = race.to;
+            let [first, second] = race.ends;
+            let message = format!(
+                "{}: if the state is {}, and events for both {one} and {other} arrive, the final \
+                 state is {first} or {second}, depending on which arrives first; add a transition \
+                 between them if one of them should win",
+                self.name, race.from
+            );
+
+            let warning = Warning::new(WarningCode::TransitionRace, message).about(&self.name);
+            if means_paid(&first) == means_paid(&second) {
+                warning.unsure()
+            } else {
+                warning
+            }
+        })
+    }
+}
+
+/// Returns whether the name of a state says that money has arrived, even if it was returned since.
+fn means_paid(state: &str) -> bool {
+    const STEMS: [&str; 7] = [
+        "paid", "succe", "settle", "captur", "complete", "refund", "lunas",
+    ];
+    let state = state.to_lowercase();
+    !state.starts_with("un") && STEMS.iter().any(|stem| state.contains(stem))
 }
 
 impl Statements {

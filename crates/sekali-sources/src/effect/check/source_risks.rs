@@ -33,14 +33,6 @@ impl Effect {
                 objects().find_map(|object| self.ignored_attempts(mapping, object)),
             ),
             (
-                WarningCode::IncompleteList,
-                objects().find_map(|object| self.incomplete_list(object)),
-            ),
-            (
-                WarningCode::HandlersIgnoreStates,
-                self.ignored_states(mapping, payloads),
-            ),
-            (
                 WarningCode::UnknownState,
                 objects().find_map(|object| self.misspelled_state(object)),
             ),
@@ -125,7 +117,7 @@ impl Effect {
         Some(format!(
             "orders only the events of one entity ({usual_id}), but finds its row in {} {finds}, \
              so a late event of another entity can overwrite a newer one; add table and key to \
-             name the row, or accept this warning if only one entity ever writes each row",
+             name the row, unless only one entity ever writes each row",
             choice.table
         ))
     }
@@ -155,64 +147,10 @@ impl Effect {
             format!(
                 "does not distinguish payment attempts, but an order can have several ({attempt}). \
                  If one attempt fails or is refunded, the order's state changes although another \
-                 attempt has paid for it; store the state with an upsert or update that has \
-                 states, as `sekali init` writes it, and act on payments in a handler. Accept this \
+                 attempt has paid for it; store the state with an upsert or update, which \
+                 follows the preset's states, and act on payments in a handler. Accept this \
                  warning if an order never has a second attempt"
             )
-        })
-    }
-
-    /// Describes a message to handlers whose events have states, if the configuration does not say
-    /// whether to follow them.
-    fn ignored_states(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
-        if !self.is_for_app() || self.message()?.follow_states.is_some() {
-            return None;
-        }
-
-        // If the state is the event's type and the effect handles a single type, all of its events
-        // have the same state.
-        let is_one_type = matches!(&self.when[..], [only] if !only.contains('*'));
-        let (name, states) = payloads
-            .objects
-            .iter()
-            .filter(|(_, object)| !self.types_of(object).is_empty())
-            .filter_map(|(name, object)| Some((name, object.states.as_ref()?)))
-            .filter(|(name, states)| {
-                states.attempt.is_some() || !mapping.orders_ties_by_state(name)
-            })
-            .filter(|(_, states)| !is_one_type || states.state != ["event:type"])
-            .max_by_key(|(_, states)| states.attempt.is_some())?;
-
-        let risk = if states.attempt.is_some() {
-            "at a failed payment attempt, although another attempt has paid the order".to_owned()
-        } else {
-            let name = name.replace('_', " ");
-            format!("at an earlier state of its {name} if two events have the same time")
-        };
-        Some(format!(
-            "does not order events by their states, so a `latest` handler can end {risk}; write \
-             follow_states = true, or false if no `latest` handler stores such a state"
-        ))
-    }
-
-    /// Describes a list that the provider is known to cut short.
-    fn incomplete_list(&self, object: &PayloadObject) -> Option<String> {
-        let list = self.list()?;
-        if list.incomplete_if.is_some() || self.types_of(object).is_empty() {
-            return None;
-        }
-
-        let paths: Vec<&ValuePath> = list.from().from.0.iter().collect();
-        object.incomplete_if.iter().find_map(|(field, condition)| {
-            let place: ValueSource = format!("{}{field}", object.at).parse().ok()?;
-            if !cover_place(&paths, &place) {
-                return None;
-            }
-            Some(format!(
-                "deletes the rows that {place} lacks, but the provider sends only a part of a \
-                 long list, so rows of elements that still exist are deleted; write \
-                 incomplete_if = {condition:?}"
-            ))
         })
     }
 
@@ -256,7 +194,7 @@ fn is_unique_to_entity(path: &ValuePath) -> bool {
 
 /// Returns whether the paths together read every part of `place`.
 /// A jq filter counts as reading each field that it names.
-fn cover_place(paths: &[&ValuePath], place: &ValueSource) -> bool {
+pub(crate) fn cover_place(paths: &[&ValuePath], place: &ValueSource) -> bool {
     let reads = |path: &ValuePath, part: &ValueSource| match path {
         ValuePath::Jq(computed) => {
             let part = part.to_string();

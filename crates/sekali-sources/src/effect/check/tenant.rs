@@ -15,7 +15,7 @@ impl Effect {
 
     /// Returns how the effect could reach another tenant's data, and what to do about it.
     pub(crate) fn tenant_risk(&self) -> Option<String> {
-        if self.facts().reaches_application {
+        if self.reaches_application() {
             return Some(Self::APPLICATION_RISK.to_owned());
         }
 
@@ -40,7 +40,7 @@ impl Effect {
             {
                 return Some(format!(
                     "its lookup in {} finds the row of any tenant; use an sql effect that also compares event:scope, \
-                     or accept this warning if all tenants share that table",
+                     or accept this if all tenants share that table",
                     lookup.table
                 ));
             }
@@ -80,13 +80,13 @@ impl Statements {
                 return Some(format!(
                     "`{start} …` does not seem to be restricted to the tenant's rows; add a \
                      condition such as shop_id = :shop for its table, with parameters.shop = \
-                     \"event:scope\", or accept this warning if a join or subquery does that"
+                     \"event:scope\", or accept this if a join or subquery does that"
                 ));
             }
             if !conflicts_only_within(sql, &tenants) {
                 return Some(format!(
                     "`{start} …` can overwrite a row of another tenant; name the tenant's column \
-                     in on conflict (…), or accept this warning if every unique index of the table \
+                     in on conflict (…), or accept this if every unique index of the table \
                      has that column"
                 ));
             }

@@ -59,6 +59,47 @@ impl ComputedValue {
         self.reads_item
     }
 
+    /// Returns whether the filter's `null` comes from a field that the event does not have.
+    ///
+    /// In jq, an absent field reads as `null`, which would clear its column. This recognises the
+    /// filters that begin with plain paths, such as `.email`, `.a.b // .c` and `.note | tostring`.
+    /// As for any other path, a field below a `null` is `null`, and not absent.
+    pub(crate) fn reads_absent_field(&self, document: &[u8], item: Option<&Json<'_>>) -> bool {
+        let Ok(document) = Json::parse(document) else {
+            return false;
+        };
+        let is_absent = |path: &str| {
+            let (root, path) = match (path.strip_prefix("$item"), item) {
+                (Some(path), Some(item)) => (item, path),
+                _ => (&document, path),
+            };
+            let is_plain = path
+                .chars()
+                .all(|c| c.is_alphanumeric() || "._?".contains(c));
+            let Some(path) = path
+                .strip_prefix('.')
+                .filter(|path| is_plain && !path.is_empty())
+            else {
+                return false;
+            };
+
+            let mut found = root;
+            for name in path.split('.').map(|name| name.trim_end_matches('?')) {
+                let Json::Object(members) = found else {
+                    return false;
+                };
+                match members.iter().find(|(own, _)| own.as_str() == Some(name)) {
+                    Some((_, value)) => found = value,
+                    None => return true,
+                }
+            }
+            false
+        };
+
+        let start = self.text.split('|').next().unwrap_or_default();
+        start.split("//").map(str::trim).all(is_absent)
+    }
+
     /// Runs the filter on a document, and returns each output as JSON.
     ///
     /// If the filter reads `$item` or `$index`, there is an output for each element of `list`.

@@ -461,7 +461,7 @@ async fn a_row_that_moved_to_a_deleted_parent_is_gone() {
 }
 
 #[tokio::test]
-async fn nothing_waits_for_a_row_that_was_left_out_with_its_parent() {
+async fn a_new_row_of_a_deleted_parent_is_a_dead_letter() {
     let tables = TABLES.replace(
         "state varchar(20)",
         "state varchar(20), customer_n bigint not null",
@@ -473,10 +473,12 @@ async fn nothing_waits_for_a_row_that_was_left_out_with_its_parent() {
     ) + "\nkind = 'upsert', when = ['lines'], table = 'items', key = { order_n = { from = '/id', lookup = { table = 'orders', by = 'code', take = 'n' } }, sku = 'literal:b' }";
     let shop = Shop::open(tables.leak(), &effects).await;
     shop.send(3, "deleted", "c", json!({})).await;
-    for (at, kind) in [(1, "order"), (2, "lines")] {
-        let id = shop.send(at, kind, "o", items(&["a"])).await;
-        assert_eq!(shop.state(&id).await, "processed unchanged");
-    }
+    let order = shop.send(1, "order", "o", items(&["a"])).await;
+    assert_eq!(shop.state(&order).await, "dead_letter constraint");
+
+    // The order may still be redriven, so its lines wait for it.
+    let lines = shop.send(2, "lines", "o", items(&["a"])).await;
+    assert_eq!(shop.state(&lines).await, "received waiting_for_row");
 }
 
 #[tokio::test]

@@ -39,26 +39,23 @@ async fn a_lookup_waits_for_its_row_unless_it_is_superseded_or_null() {
 }
 
 #[tokio::test]
-async fn a_lookup_of_a_deleted_row_gives_null_or_is_skipped() {
-    let shop = Shop::open(
-        TABLES,
-        &(CUSTOMERS.to_owned() + &with_lookup("cards") + &with_lookup("orders")),
-    )
-    .await;
+async fn a_lookup_of_a_deleted_row_gives_null() {
+    let shop = Shop::open(TABLES, &(CUSTOMERS.to_owned() + &with_lookup("orders"))).await;
     shop.send(2, "deleted", "c", json!({})).await;
     let order = shop.send(1, "order", "o", json!({ "customer": "c" })).await;
     assert_eq!(shop.state(&order).await, "processed");
     assert_eq!(
-        shop.rows("select code, customer_n, (select count(*) from cards) from orders")
-            .await,
-        "o - 0"
+        shop.rows("select code, customer_n from orders").await,
+        "o -"
     );
-    assert_names(
-        &shop.rig.story(&order).await.attempts[0]
-            .decisions
-            .to_string(),
-        &["customers that it needs was deleted"],
-    );
+}
+
+#[tokio::test]
+async fn a_new_row_that_needs_a_deleted_one_is_a_dead_letter() {
+    let shop = Shop::open(TABLES, &(CUSTOMERS.to_owned() + &with_lookup("cards"))).await;
+    shop.send(2, "deleted", "c", json!({})).await;
+    let order = shop.send(1, "order", "o", json!({ "customer": "c" })).await;
+    assert_eq!(shop.state(&order).await, "dead_letter constraint");
 }
 
 #[tokio::test]

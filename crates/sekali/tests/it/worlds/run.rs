@@ -423,8 +423,10 @@ impl Run {
             }
         }
 
+        // A new row whose parent is deleted is a dead letter, and is in no table in any order.
         let open = "select event_id, processing_status, error_message from webhook_inbox \
-                    where processing_status in ('received', 'failed', 'dead_letter')";
+                    where processing_status in ('received', 'failed', 'dead_letter') \
+            and coalesce(error_message, '') not like '%that an event has deleted%'";
         let open = self.rig.query(open).await;
 
         // A row cannot get values back from a pruned event.

@@ -93,6 +93,8 @@ impl ObjectEvent {
             is_signed: false,
             allowed_effects,
             initial_state: InitialState::Due,
+            refusal: None,
+            former_id: None,
             ..event
         })
     }

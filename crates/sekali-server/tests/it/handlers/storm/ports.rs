@@ -27,6 +27,7 @@ effect = [{ kind = "message", to = "app" }]
 
 [[source]]
 id = "forwarded"
+# accept: handlers_ignore_states
 mode = "sync"
 preset = "stripe"
 secrets = ["env:PROVIDER_SECRET"]
@@ -49,15 +50,17 @@ effect = [{ kind = "message", to = "app" }]
 id = "midtrans"
 preset = "midtrans"
 revision = 4
+fetch = false
 secrets = ["env:PROVIDER_SECRET"]
-effect = [{ kind = "message", to = "app", follow_states = true }]
+effect = [{ kind = "message", to = "app" }]
 
 [[source]]
 id = "stateless"
 preset = "midtrans"
 revision = 4
+fetch = false
 secrets = ["env:PROVIDER_SECRET"]
-effect = [{ kind = "message", to = "app" }]
+effect = [{ kind = "message", to = "app", follow_states = false }]
 
 [[destination]]
 id = "app"
@@ -333,7 +336,7 @@ fn an_order_that_is_paid_and_ends_as_expired_gets_a_note() {
             "it should end: the order is paid",
             "NOTE  ending: the order is paid, but ",
             "(settlement) does not change the check's result, but a later event does",
-            "follow_states = true",
+            "without follow_states = false",
         ],
     );
     let page = port.sekali.start.read("storm.html");

@@ -83,7 +83,6 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "go/stripe/webhooks/plan_test.go",
     "go/stripe/webhooks/stripe_test.go",
     "go/stripe/webhooks/webhooks.go",
-    "laravel/base/config/sekali.php",
     "laravel/midtrans/routes/sekali.php",
     "laravel/midtrans/tests/Feature/MidtransTest.php",
     "laravel/shop/app/Models/Order.php",

@@ -10,6 +10,7 @@ create table subscriptions (id text primary key, status text);
 create table invoices (id text primary key, total decimal(12, 2));
 create table users (customer text primary key, status text, credits integer);
 create table payments (id text primary key, status text);
+insert into payments values ('1', 'shipped');
 create table bills (id text primary key, status text);
 create table ledger (id text);
 create table clients (id text primary key);
