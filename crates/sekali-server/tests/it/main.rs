@@ -15,6 +15,7 @@ mod conversions;
 mod customers;
 mod damage;
 mod databases;
+mod defaults;
 mod delivery;
 mod demo;
 mod deploys;

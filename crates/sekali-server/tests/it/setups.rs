@@ -15,6 +15,7 @@ mod learning;
 mod levels;
 mod mistakes;
 mod questions;
+mod shortest;
 mod words;
 
 #[derive(Deserialize)]
