@@ -59,9 +59,11 @@ pub(crate) async fn measure(harness: &mut Harness<'_>, section: &mut Section) ->
         queue.empty().await?;
     }
     for store in [Store::Sqlite, Store::Postgres] {
-        let row = relay(harness, store, Destination::RabbitMq(broker.port())).await?;
-        section.rows.push(row);
-        queue.empty().await?;
+        for order in ["entity", "none"] {
+            let to = Destination::RabbitMq(broker.port());
+            section.rows.push(relay(harness, store, to, order).await?);
+            queue.empty().await?;
+        }
     }
     Ok(())
 }
@@ -103,10 +105,17 @@ async fn latency(
     Ok(())
 }
 
-/// Measures how fast a backlog of messages reaches a broker.
-async fn relay(harness: &mut Harness<'_>, store: Store, to: Destination) -> Result<Row> {
+/// Measures how fast a backlog of messages reaches a broker, with this value of its key `order`.
+async fn relay(
+    harness: &mut Harness<'_>,
+    store: Store,
+    to: Destination,
+    order: &str,
+) -> Result<Row> {
     let db = harness.servers.create_database(store)?;
-    let product = Product::start(Mode::Deliver(to), db.clone(), 0)?;
+    let id = "id = \"there\"";
+    let edit = (id.to_owned(), format!("{id}\norder = \"{order}\""));
+    let product = Product::start_wrapped(Mode::Deliver(to), db.clone(), &[edit], &[])?;
     product.time_of(&["destinations", "pause", "there"]);
     // The server polls for paused destinations once a second.
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -121,7 +130,7 @@ async fn relay(harness: &mut Harness<'_>, store: Store, to: Destination) -> Resu
     drop(product);
     db.remove();
     Ok(Row::once(
-        format!("relay to RabbitMQ, {}", store.title()),
+        format!("relay to RabbitMQ, {}, order {order}", store.title()),
         figures,
     ))
 }
