@@ -12,7 +12,6 @@ impl Converter<'_> {
     /// Writing that text to the column gives the same value.
     ///
     /// Text keeps its case, whatever the column's collation is.
-    /// `sekali check` warns about a collation that ignores case.
     pub(crate) fn spell(self, cell: &Cell, column: &ColumnType) -> Option<String> {
         let converted = self.convert_key(cell, column).applied_to(cell);
         let text = match converted.as_ref().unwrap_or(cell).as_value() {

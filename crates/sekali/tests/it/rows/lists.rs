@@ -231,14 +231,15 @@ kind = 'sql', when = ['move'], order = 'latest_wins', no_row = 'wait', table = '
 async fn a_row_in_another_spelling_is_not_unknown() {
     let shop = Shop::open(TABLES, &deleting_unknown()).await;
     shop.rig.script(FROM_BEFORE).await.unwrap();
-    shop.send(1, "order", "o", items(&["A"])).await;
-    shop.rebuild("items").await;
-    // MySQL finds the row `a` for this key, and the others create a row.
-    assert_eq!(
-        shop.rows("select count(*) from items where place = 0")
-            .await,
-        "1"
-    );
+    let id = shop.send(1, "order", "o", items(&["A"])).await;
+    if let Database::MySql(_) = shop.rig.engine.store().database() {
+        // The unique index takes `A` for `a`, so it has no place for the row.
+        assert_eq!(shop.state(&id).await, "received waiting_for_row");
+    } else {
+        shop.rebuild("items").await;
+        let written = "select count(*) from items where place = 0";
+        assert_eq!(shop.rows(written).await, "1");
+    }
     assert_eq!(
         shop.rows("select count(*) from items where own = 'kept'")
             .await,
