@@ -8,27 +8,40 @@ use crate::error::DbError;
 use crate::quoting::quoted;
 use crate::value::Value;
 
-/// Returns a row if row-level security applies to the role, and no policy gives it access to every
-/// row.
+/// Returns a row if row-level security applies to the role, unless its policies give it access to
+/// every row: one policy for all commands, or one for each of the four.
 const HIDDEN_FROM: &str = "
     select quote_ident(current_user) as role_name, own.policies
     from pg_class c, lateral (
         select count(*) as policies,
-            bool_and(p.polpermissive) and bool_or(
-                p.polcmd = '*' and pg_get_expr(p.polqual, c.oid) = 'true'
-                and coalesce(pg_get_expr(p.polwithcheck, c.oid), 'true') = 'true'
+            bool_and(p.polpermissive) and (
+                bool_or(is_open and p.polcmd = '*')
+                or count(distinct p.polcmd::text) filter (where is_open) = 4
             ) as sees_all
-        from pg_policy p
+        from pg_policy p, lateral (
+            select (p.polcmd = 'a' or pg_get_expr(p.polqual, c.oid) = 'true')
+                and pg_get_expr(coalesce(p.polwithcheck, p.polqual), c.oid) = 'true' as is_open
+        ) conditions
         where p.polrelid = c.oid
             and exists (select from unnest(p.polroles) r where r = 0 or pg_has_role(r, 'usage'))
     ) own
     where c.oid = to_regclass(?) and row_security_active(c.oid) and own.sees_all is not true";
 
-/// Warns if PostgreSQL's row-level security may hide rows of a table from the role.
-/// Without any policy for the role, it surely hides all of them.
+/// What becomes of an event whose row a policy hides.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfHidden {
+    /// It fails or waits, so `status` reports it.
+    Reported,
+    /// It may count as applied, because a hidden row looks like an absent one.
+    Unnoticed,
+}
+
+/// Reports that PostgreSQL's row-level security may hide rows of a table from the role.
+/// That is only a warning if the role has a policy, and a hidden row would be reported.
 pub(crate) async fn row_security(
     conn: &mut Conn<'_>,
     table: &str,
+    if_hidden: IfHidden,
 ) -> Result<Option<Warning>, DbError> {
     if !matches!(conn, Conn::Postgres { .. }) {
         return Ok(None);
@@ -49,7 +62,7 @@ pub(crate) async fn row_security(
          (true);"
     );
     let warning = Warning::new(WarningCode::RowSecurity, message);
-    Ok(Some(if policies > 0 {
+    Ok(Some(if policies > 0 && if_hidden == IfHidden::Reported {
         warning.unsure()
     } else {
         warning

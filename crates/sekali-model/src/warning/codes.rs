@@ -358,8 +358,8 @@ warnings! {
     RowSecurity {
         severity: ErrorIfSure, needs: Database,
         meaning: "The table has row-level security, which may hide rows from Sekali's database \
-            role. A `delete` would then do nothing. It is an error if no policy applies to the \
-            role.",
+            role. It is an error if no policy applies to the role, or if the effect could miss a \
+            hidden row without failing, as a `delete`, an `update`, a list and `sql` can.",
         remedy: "Run the `create policy` statement that the message prints. Accept it if your \
             policies are meant to apply to Sekali.",
     }

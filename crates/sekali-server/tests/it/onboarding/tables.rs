@@ -121,7 +121,57 @@ fn row_level_security_needs_a_policy_for_the_role_on_postgres() {
     // The owner is not subject to it.
     receiver(&store).succeeds(&["check", "--strict"]);
     store.settings = store.settings.replace("postgres@", "tenant@");
+    assert_has(&receiver(&store).succeeds(&["check"]), "[row_security]");
     follow_advice(&store, &receiver(&store), "row_security");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_policy_that_can_turn_a_write_into_nothing_is_an_error_on_postgres() {
+    let mut store = TestStore::on(Kind::Postgres);
+    store.run(
+        "create table items (id text primary key, parent text); alter table items enable row level security; \
+         create policy reads on items for select using (true); create role cleaner login; grant all on items to cleaner",
+    );
+    store.settings = store.settings.replace("postgres@", "cleaner@");
+    let receiver = |top: &str, effect: &str| {
+        let config = format!(
+            "{top}
+            [[source]]
+            id = 'shop'
+            scheme = 'timestamped'
+            secrets = ['env:ORDERS_SECRET']
+            map = {{ event_id = '/id', entity_id = '/item', version = '/version' }}
+            [[source.effect]]
+            {effect}"
+        );
+        store.receiver(&config, "")
+    };
+    let effects = [
+        "kind = 'delete'\ntable = 'items'\nkey.id = '/item'",
+        "kind = 'update'\ntable = 'items'\nkey.id = '/item'\ncolumns.parent = '/parent'\nno_row = 'skip'",
+        "kind = 'upsert'\ntable = 'items'\neach = '/items'\nparent.parent = '/item'\nkey.id = 'item:/id'",
+        "kind = 'sql'\norder = 'none'\nno_row = 'skip'\nstatements = ['delete from items where id = :id']\nparameters.id = '/item'",
+    ];
+    let assert_refused = |effect| {
+        assert_has(
+            &receiver("", effect).fails(&["check"]),
+            "1 error (row_security)",
+        )
+    };
+    for effect in effects {
+        assert_refused(effect);
+    }
+    receiver("check.accept = ['row_security']", effects[0]).succeeds(&["check", "--strict"]);
+
+    // A policy for each command is as good as one for all.
+    store.run(
+        "create policy adds on items for insert with check (true); create policy changes on items for update using (true); \
+         create policy removes on items for delete using (parent = current_user)",
+    );
+    assert_refused(effects[0]);
+    store.run("alter policy removes on items using (true)");
+    receiver("", effects[0]).succeeds(&["check", "--strict"]);
 }
 
 #[test]
