@@ -268,8 +268,10 @@ fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
         ));
         set_to_work(&mut pair, 2);
         eventually("the events are claimed", || {
+            // Without its payload, an event leaves its chunk at once, and only its attempt stays.
             let claimed = "select count(*) from webhook_parcels where lease_holder is not null";
-            pair.database.count(claimed) > 0
+            let tried = "select count(*) from webhook_attempts";
+            pair.database.count(claimed) > 0 || pair.database.count(tried) > 0
         });
         let back = pair.database.pick("overriding system value", "");
         pair.database
