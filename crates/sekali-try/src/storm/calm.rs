@@ -53,6 +53,7 @@ struct Observed {
     losses: Vec<Loss>,
     /// Whether an event was sent before the one before it was handled.
     has_given_up: bool,
+    left_pending: usize,
 }
 
 impl Observed {
@@ -212,6 +213,7 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
         varying,
         has_handlers,
         routes: routes.collect(),
+        left_pending: second.left_pending,
     })
 }
 
@@ -292,6 +294,7 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
 
     round.await_retries().await?;
     let has_given_up = round.has_given_up;
+    let left_pending = round.work().await?.pending().len();
     let source = round.player.renewer.source();
     let requests = round
         .samples()
@@ -327,6 +330,7 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     };
 
     Ok(Observed {
+        left_pending,
         played,
         stored,
         losses,

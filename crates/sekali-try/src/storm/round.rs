@@ -75,6 +75,8 @@ pub(super) struct Baseline {
     pub(super) has_handlers: bool,
     /// The events that reached a handler.
     pub(super) routes: Vec<Route>,
+    /// How many events and messages were still pending at the end, such as one that always waits.
+    pub(super) left_pending: usize,
 }
 
 /// An event that an application has a handler for.
@@ -336,12 +338,21 @@ impl<'s> Player<'s> {
         let quiet = MIN_QUIET + baseline.lag;
         let (mut found, _) = round.settle(is_right, quiet).await?;
 
-        // A handler that changes nothing in the check may still be running, or may wait to run its
-        // `prepare` again. If it wrote after the next reset, the next round would get the blame.
+        // A handler that changes nothing in the check may still be running, or may wait for its
+        // retry. If it wrote after the next reset, the next round would get the blame.
+        //
+        // Example: two events report one purchase, and both wait for the account. The retry of the
+        // first makes the result right. That of the second would book the purchase in a later
+        // round, whose reset has deleted the record of it.
         if baseline.has_handlers {
             round.await_handled(None).await?;
         }
-        if round.await_overtaken_prepares().await? {
+        let mut has_waited = round.await_overtaken_prepares().await?;
+        if baseline.has_handlers && round.work().await?.pending().len() > baseline.left_pending {
+            round.await_retries().await?;
+            has_waited = true;
+        }
+        if has_waited {
             (found, _) = round.settle(is_right, quiet).await?;
         }
 
