@@ -344,6 +344,8 @@ impl<'s> Player<'s> {
         // Example: two events report one purchase, and both wait for the account. The retry of the
         // first makes the result right. That of the second would book the purchase in a later
         // round, whose reset has deleted the record of it.
+        //
+        // A retry that is due after `--within` is not awaited, and can still reach a later round.
         if baseline.has_handlers {
             round.await_handled(None).await?;
         }
