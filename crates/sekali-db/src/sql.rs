@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use sekali_model::warning::Warning;
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
 
-use crate::catalogue::hazards::{self, IfHidden};
+use crate::catalogue::hazards;
 use crate::conn::Conn;
 use crate::convert::{Cell, Vendor, is_rounded};
 use crate::error::DbError;
@@ -365,7 +365,7 @@ impl Sql {
     pub(crate) async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let mut warnings = Vec::new();
         for table in self.likely_tables() {
-            warnings.extend(hazards::row_security(conn, &table, IfHidden::Unnoticed).await?);
+            warnings.extend(hazards::row_security(conn, &table).await?);
             warnings.extend(hazards::hidden_table(conn, &table).await?);
         }
         // PostgreSQL refuses such a statement, and SQLite compares as text.

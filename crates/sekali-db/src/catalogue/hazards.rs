@@ -8,12 +8,13 @@ use crate::error::DbError;
 use crate::quoting::quoted;
 use crate::value::Value;
 
-/// Returns a row if row-level security applies to the role, unless its policies give it access to
-/// every row: one policy for all commands, or one for each of the four.
+/// Returns a row if row-level security may hide rows from the role. It hides none if the role has a
+/// policy with the condition `true` for all commands, or for each of select, insert, update and
+/// delete.
 const HIDDEN_FROM: &str = "
-    select quote_ident(current_user) as role_name, own.policies
+    select quote_ident(current_user) as role_name
     from pg_class c, lateral (
-        select count(*) as policies,
+        select
             bool_and(p.polpermissive) and (
                 bool_or(is_open and p.polcmd = '*')
                 or count(distinct p.polcmd::text) filter (where is_open) = 4
@@ -27,32 +28,22 @@ const HIDDEN_FROM: &str = "
     ) own
     where c.oid = to_regclass(?) and row_security_active(c.oid) and own.sees_all is not true";
 
-/// What becomes of an event whose row a policy hides.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IfHidden {
-    /// It fails or waits, so `status` reports it.
-    Reported,
-    /// It may count as applied, because a hidden row looks like an absent one.
-    Unnoticed,
-}
-
 /// Reports that PostgreSQL's row-level security may hide rows of a table from the role.
-/// That is only a warning if the role has a policy, and a hidden row would be reported.
+///
+/// A hidden row looks like an absent one, so a delete would count as applied and leave its row.
 pub(crate) async fn row_security(
     conn: &mut Conn<'_>,
     table: &str,
-    if_hidden: IfHidden,
 ) -> Result<Option<Warning>, DbError> {
     if !matches!(conn, Conn::Postgres { .. }) {
         return Ok(None);
     }
     let name = quoted(table, '"');
-    let read =
-        |row: &NamedRow<'_>| Ok((row.get::<String>("role_name")?, row.get::<i64>("policies")?));
+    let read = |row: &NamedRow<'_>| row.get::<String>("role_name");
     let found = conn
         .query_one(HIDDEN_FROM, &[Value::Text(&name)], read)
         .await?;
-    let Some((role, policies)) = found else {
+    let Some(role) = found else {
         return Ok(None);
     };
 
@@ -61,12 +52,7 @@ pub(crate) async fn row_security(
          deletes do nothing; run: create policy sekali on {name} to {role} using (true) with check \
          (true);"
     );
-    let warning = Warning::new(WarningCode::RowSecurity, message);
-    Ok(Some(if policies > 0 && if_hidden == IfHidden::Reported {
-        warning.unsure()
-    } else {
-        warning
-    }))
+    Ok(Some(Warning::new(WarningCode::RowSecurity, message)))
 }
 
 /// Reports a table's name in a statement, if it means one of Sekali's tables although the user has

@@ -8,7 +8,7 @@ use super::state::StateColumn;
 use super::targets::{ExpectedValue, is_in_minor_units};
 use super::{TableWriter, risks, swaps, watch};
 use crate::catalogue::describe::read_table;
-use crate::catalogue::hazards::{self, IfHidden};
+use crate::catalogue::hazards;
 use crate::conn::Conn;
 use crate::database::Database;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
@@ -231,7 +231,7 @@ impl Check {
             (SchemaCheckTarget::State(column), _) => column.table(),
             (SchemaCheckTarget::Find(finder), _) => {
                 return Ok(Vec::from_iter(
-                    hazards::row_security(conn, finder.key().table(), IfHidden::Reported).await?,
+                    hazards::row_security(conn, finder.key().table()).await?,
                 ));
             }
             (SchemaCheckTarget::Sql(sql), _) => return sql.risks(conn).await,
@@ -240,14 +240,7 @@ impl Check {
             }
         };
 
-        // A list deletes the rows of elements that have left it.
-        let is_list = matches!(self.checked, SchemaCheckTarget::List(..));
-        let if_hidden = if is_list || write.is_some_and(|(write, _)| !write.kind.inserts()) {
-            IfHidden::Unnoticed
-        } else {
-            IfHidden::Reported
-        };
-        let mut warnings = Vec::from_iter(hazards::row_security(conn, table, if_hidden).await?);
+        let mut warnings = Vec::from_iter(hazards::row_security(conn, table).await?);
 
         if let Some((write, samples)) = write {
             if write.kind.inserts() {

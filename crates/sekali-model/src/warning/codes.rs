@@ -356,10 +356,9 @@ warnings! {
 
     /// Row-level security may hide rows from Sekali's role.
     RowSecurity {
-        severity: ErrorIfSure, needs: Database,
+        severity: AcceptableError, needs: Database,
         meaning: "The table has row-level security, which may hide rows from Sekali's database \
-            role. It is an error if no policy applies to the role, or if the effect could miss a \
-            hidden row without failing, as a `delete`, an `update`, a list and `sql` can.",
+            role. A `delete` would then do nothing.",
         remedy: "Run the `create policy` statement that the message prints. Accept it if your \
             policies are meant to apply to Sekali.",
     }

@@ -121,7 +121,7 @@ fn row_level_security_needs_a_policy_for_the_role_on_postgres() {
     // The owner is not subject to it.
     receiver(&store).succeeds(&["check", "--strict"]);
     store.settings = store.settings.replace("postgres@", "tenant@");
-    assert_has(&receiver(&store).succeeds(&["check"]), "[row_security]");
+    assert_has(&receiver(&store).fails(&["check"]), "[row_security]");
     follow_advice(&store, &receiver(&store), "row_security");
 }
 
