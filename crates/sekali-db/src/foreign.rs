@@ -62,11 +62,7 @@ pub async fn query_foreign(database: Database, sql: String, rows: Sender<TextRow
 fn from_sqlite(path: &Path, sql: &str, rows: &Sender<TextRow>) -> Result<(), DbError> {
     let db = rusqlite::Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
     let mut statement = db.prepare(sql)?;
-    let names: Vec<String> = statement
-        .column_names()
-        .into_iter()
-        .map(str::to_lowercase)
-        .collect();
+    let names: Vec<String> = statement.column_names().map(str::to_lowercase).collect();
 
     let mut result = statement.query([])?;
     while let Some(row) = result.next()? {

@@ -144,8 +144,8 @@ impl ReadOnlyQuery {
 
     /// Runs the query on a reader's connection, which was opened read-only.
     /// Other reads use it too, so the deadline is removed again.
-    fn sqlite_rows(&self, db: &rusqlite::Connection) -> Result<Vec<BytesRow>, DbError> {
-        let read = || {
+    fn sqlite_rows(&self, db: &mut rusqlite::Connection) -> Result<Vec<BytesRow>, DbError> {
+        let read = |db: &rusqlite::Connection| {
             let mut statement = db.prepare(self.sql.text())?;
             let column_count = statement.column_count();
             let rows = statement.query_map([], |row| {
@@ -158,7 +158,7 @@ impl ReadOnlyQuery {
 
         let deadline = Instant::now() + self.within;
         db.progress_handler(GUARD_STEPS, Some(move || Instant::now() >= deadline))?;
-        let rows = read();
+        let rows = read(db);
         db.progress_handler(0, None::<fn() -> bool>)?;
         Ok(rows?)
     }

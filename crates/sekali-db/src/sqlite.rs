@@ -175,7 +175,7 @@ struct QueuedJobs {
 impl WriterThread {
     fn start(mut db: Connection, path: &Path, options: &StoreSettings) -> Result<Self> {
         let queues = Arc::new(JobQueues::default());
-        guard_with(&db, queues.guard.clone())?;
+        guard_with(&mut db, queues.guard.clone())?;
         let no_thread = |error: std::io::Error| Error::Conflict {
             problem: format!("could not start a database thread: {error}"),
         };
@@ -186,7 +186,11 @@ impl WriterThread {
         // A short command relies on the server's thread, or on SQLite's automatic checkpoints.
         if options.exclusive {
             let checkpoint_db = open_writer(path).step("open the database")?;
-            threads.push(checkpoint::start(&db, checkpoint_db, &checkpoints).map_err(no_thread)?);
+            checkpoints
+                .count_pages_of(&mut db)
+                .map_err(DbError::from)
+                .step("set up the database")?;
+            threads.push(checkpoint::start(checkpoint_db, &checkpoints).map_err(no_thread)?);
         }
 
         let (shared, options, progress) = (queues.clone(), options.clone(), checkpoints.clone());
@@ -388,7 +392,7 @@ fn ready<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Lets the guard interrupt the connection's statements.
-pub(crate) fn guard_with(db: &Connection, guard: Arc<StatementGuard>) -> Result<()> {
+pub(crate) fn guard_with(db: &mut Connection, guard: Arc<StatementGuard>) -> Result<()> {
     db.progress_handler(GUARD_STEPS, Some(move || guard.should_interrupt()))
         .map_err(DbError::from)
         .step("set up the database")

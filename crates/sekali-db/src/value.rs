@@ -1,6 +1,6 @@
 //! Values to bind, and their types.
 
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::Assign;
 
 /// A value to bind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,13 +72,13 @@ impl<'a> From<Option<&'a [u8]>> for Value<'a> {
 }
 
 impl rusqlite::ToSql for Value<'_> {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(match *self {
-            Value::Null(_) => ValueRef::Null,
-            Value::Int(value) => ValueRef::Integer(value),
-            Value::Text(value) => ValueRef::Text(value.as_bytes()),
-            Value::Bytes(value) => ValueRef::Blob(value),
-        }))
+    fn to_sql(&self, parameter: Assign<'_>) -> rusqlite::Result<()> {
+        match *self {
+            Value::Null(_) => parameter.assign_null(),
+            Value::Int(value) => value.to_sql(parameter),
+            Value::Text(value) => value.to_sql(parameter),
+            Value::Bytes(value) => value.to_sql(parameter),
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) use cache::{CacheLifetimes, KeyCache};
 pub use connector::{Connector, port_of};
 pub use limited::{FetchClient, FetchLimits};
 pub use policy::FetchPolicy;
-pub use tls::tls_connector;
+pub use tls::{crypto_provider, tls_connector};
 pub use transport::Transport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -467,7 +467,7 @@ impl AppProtocol {
     pub fn takes_turn_to_list(&self, now_ms: i64) -> bool {
         let next = |due_at_ms| (now_ms >= due_at_ms).then(|| now_ms + timings::LIST_HANDLERS.ms());
         self.list_due_at_ms
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next)
             .is_ok()
     }
 

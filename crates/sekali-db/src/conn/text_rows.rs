@@ -40,7 +40,7 @@ impl Conn<'_> {
 
 fn from_sqlite(db: &rusqlite::Connection, sql: &str) -> Result<TextRows, DbError> {
     let mut statement = db.prepare(sql)?;
-    let columns = Vec::from_iter(statement.column_names().into_iter().map(str::to_owned));
+    let columns = Vec::from_iter(statement.column_names().map(str::to_owned));
     let rows = statement.query_map([], |row| {
         let value = |index| {
             Ok(match row.get_ref(index)? {

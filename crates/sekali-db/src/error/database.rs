@@ -171,7 +171,7 @@ impl DbError {
         match self {
             Self::Sqlite(rusqlite::Error::SqliteFailure(error, _)) => {
                 matches!(
-                    error.extended_code,
+                    error.extended_code.get(),
                     SQLITE_CONSTRAINT_UNIQUE | SQLITE_CONSTRAINT_PRIMARYKEY
                 )
             }
@@ -184,7 +184,7 @@ impl DbError {
     pub fn violates_not_null(&self) -> bool {
         match self {
             Self::Sqlite(rusqlite::Error::SqliteFailure(error, _)) => {
-                error.extended_code == rusqlite::ffi::SQLITE_CONSTRAINT_NOTNULL
+                error.extended_code.get() == rusqlite::ffi::SQLITE_CONSTRAINT_NOTNULL
             }
             Self::Network(sqlx::Error::Database(error)) => {
                 error.kind() == sqlx::error::ErrorKind::NotNullViolation
@@ -208,7 +208,7 @@ impl DbError {
         match self {
             Self::Rounded { .. } => true,
             Self::Sqlite(rusqlite::Error::SqliteFailure(error, _)) => matches!(
-                error.extended_code,
+                error.extended_code.get(),
                 rusqlite::ffi::SQLITE_MISMATCH | rusqlite::ffi::SQLITE_CONSTRAINT_DATATYPE
             ),
             Self::Network(sqlx::Error::Database(error)) => {

@@ -6,13 +6,13 @@
 //! all of it is copied, which never happens under steady load. The writer therefore copies the
 //! small remainder itself now and then.
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
+use rusqlite::hooks::Wal;
 use sekali_model::timings::Timeout;
 
 /// The number of new pages in the log that starts a pass.
@@ -35,15 +35,14 @@ const RECHECK: Duration = Duration::from_millis(15);
 /// the writer is.
 const MAX_PAGES: i64 = 65_536;
 
-thread_local! {
-    /// The log's length at this thread's last commit, and the pages that were added since they were
-    /// last counted. This is a thread-local because SQLite's hook cannot carry state.
-    static LOG_PAGES: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
-}
-
 /// The state shared by the writer and the checkpoint thread.
 #[derive(Default)]
 pub(super) struct CheckpointState {
+    /// The log's length at the writer's last commit.
+    log_pages: AtomicI64,
+    /// The pages that the writer's current job has added to the log.
+    job_pages: AtomicI64,
+    /// The pages that finished jobs have added since the last pass.
     new_pages: AtomicI64,
     should_finish: AtomicBool,
     is_idle: AtomicBool,
@@ -52,11 +51,27 @@ pub(super) struct CheckpointState {
 }
 
 impl CheckpointState {
+    /// Counts the pages that the writer adds to the log. This ends its automatic checkpoints.
+    pub(super) fn count_pages_of(
+        self: &Arc<Self>,
+        writer: &mut Connection,
+    ) -> rusqlite::Result<()> {
+        let state = self.clone();
+        writer.wal_hook(Some(move |_: &mut Wal, len: i32| {
+            let len = i64::from(len);
+            let before = state.log_pages.swap(len, Relaxed);
+            // If the log has not grown, SQLite has reused it, so all of its pages are new.
+            let added = if len > before { len - before } else { len };
+            state.job_pages.fetch_add(added, Relaxed);
+            Ok(())
+        }))
+    }
+
     /// Counts the pages of the writer's last commit.
     /// Also copies the remainder of the log, if the checkpoint thread has asked for that.
     pub(super) fn committed(&self, db: &Connection) {
-        let (len, added) = LOG_PAGES.get();
-        LOG_PAGES.set((len, 0));
+        let len = self.log_pages.load(Relaxed);
+        let added = self.job_pages.swap(0, Relaxed);
         let before = self.new_pages.fetch_add(added, Relaxed);
         if before < PASS_PAGES && before + added >= PASS_PAGES {
             let _waiting = self.should_stop.lock();
@@ -113,25 +128,11 @@ impl CheckpointState {
     }
 }
 
-/// Replaces the writer's automatic checkpoints with a thread that runs passes on `checkpoint_db`.
+/// Starts the thread that runs passes on `checkpoint_db`.
 pub(super) fn start(
-    writer: &Connection,
     checkpoint_db: Connection,
     state: &Arc<CheckpointState>,
 ) -> std::io::Result<JoinHandle<()>> {
-    writer.wal_hook(Some(|_, len| {
-        let (len_before, added) = LOG_PAGES.get();
-        let len = i64::from(len);
-        // If the log has not grown, SQLite has reused it, so all of its pages are new.
-        let new_pages = if len > len_before {
-            len - len_before
-        } else {
-            len
-        };
-        LOG_PAGES.set((len, added + new_pages));
-        Ok(())
-    }));
-
     let state = state.clone();
     std::thread::Builder::new()
         .name("sekali-checkpoint".into())

@@ -155,7 +155,7 @@ fn checksum(mut sums: [u32; 2], bytes: &[u8], is_big_endian: bool) -> [u32; 2] {
             number(pair, at).swap_bytes()
         }
     };
-    for pair in bytes.chunks_exact(8) {
+    for pair in bytes.as_chunks::<8>().0 {
         sums[0] = sums[0].wrapping_add(word(pair, 0)).wrapping_add(sums[1]);
         sums[1] = sums[1].wrapping_add(word(pair, 4)).wrapping_add(sums[0]);
     }

@@ -1,12 +1,21 @@
-//! The root certificates for outgoing TLS connections.
+//! The cryptography of TLS, and the root certificates for outgoing connections.
 
 use std::sync::Arc;
 
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+/// Returns the cryptography for TLS. rustls cannot choose if a program links more than one.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but signatures and the drivers already use it"
+)]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
 
 /// Creates a TLS connector that trusts the public certificate authorities and those in
 /// `further_roots` (PEM).
@@ -27,7 +36,7 @@ pub fn tls_connector(further_roots: Option<&[u8]>) -> Result<TlsConnector, Strin
         }
     }
 
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_root_certificates(roots)

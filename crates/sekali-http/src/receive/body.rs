@@ -90,7 +90,7 @@ impl MemoryShare {
 
 /// Takes bytes from a pool if it has that many. Returns whether it did.
 fn withdraw(pool: &BudgetPool, bytes: usize) -> bool {
-    pool.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| {
+    pool.try_update(Ordering::AcqRel, Ordering::Acquire, |free| {
         free.checked_sub(bytes)
     })
     .is_ok()

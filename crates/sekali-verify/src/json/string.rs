@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_scan_finds_every_special_byte_at_every_offset() {
-        for special in (0..0x20).chain([b'"', b'\\']) {
+        for special in (0..0x20).chain(*b"\"\\") {
             for offset in 0..20 {
                 let mut bytes = [0xc3, b'!', b'#', b' ', 0xff, 0x80, b'[', b']'].repeat(3);
                 bytes[offset] = special;

@@ -57,9 +57,9 @@ impl DatabaseCopies {
             }
         };
 
-        let copy = in_memory(migrated).step(STEP)?;
+        let mut copy = in_memory(migrated).step(STEP)?;
         let guard = Arc::<StatementGuard>::default();
-        sqlite::guard_with(&copy, guard.clone())?;
+        sqlite::guard_with(&mut copy, guard.clone())?;
         db.driver = DriverConnection::Sqlite(copy, guard);
         let setup = setup.unwrap_or_default();
         db.script(setup).await.step(Setup::STEP)

@@ -107,6 +107,7 @@ impl Worker {
 
     /// Gets the application's answer to one event, and returns the event with it.
     /// A stored answer usually saves the call.
+    #[expect(clippy::result_large_err, reason = "both results hold the event")]
     async fn forward(
         &self,
         mut matched: MatchedEvent,

@@ -32,14 +32,14 @@ pub(super) fn append(path: &Path, line: &[u8]) -> Result<()> {
     let mut file = open(path)?;
     let len = file.metadata()?.len();
 
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if len > 0 {
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last)?;
     }
 
     // If the process died in the middle of the previous line, that line is ended first.
-    let begin: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+    let begin: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
     let written = file.write_all(&[begin, line].concat());
     // A message counts as delivered only once it is on disk.
     let written = written.and_then(|()| file.sync_data());

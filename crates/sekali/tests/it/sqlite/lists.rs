@@ -34,7 +34,7 @@ impl Inbox {
         let options = StoreSettings::serving(Database::Sqlite(path.clone()));
         drop(Store::open(options).await.unwrap());
 
-        let db = Connection::open(path).unwrap();
+        let mut db = Connection::open(path).unwrap();
         let fill = "with recursive n (i) as (select 1 union all select i + 1 from n where i < ?) \
             insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, payload_hash, \
             fingerprint, received_at, processing_status, next_attempt_at) select 'docs', 'tenant-' || (i % 50), 'e-' || i, \
