@@ -38,7 +38,7 @@ impl Database {
                 Self::parse(&format!("sqlite:{path}"))
             }
             "sqlite" => {
-                let path = rest.strip_prefix("//").unwrap_or(rest);
+                let path = rest.trim_prefix("//");
                 match path {
                     "" => {
                         Err("the file path is missing; write it like sqlite:sekali.db".to_owned())

@@ -420,7 +420,7 @@ impl ClaimedEvent {
         if self.bypasses_equal_version {
             return id;
         }
-        id.strip_suffix(WEBHOOK_SUFFIX).unwrap_or(id)
+        id.trim_suffix(WEBHOOK_SUFFIX)
     }
 
     /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and

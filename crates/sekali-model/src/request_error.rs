@@ -150,7 +150,7 @@ impl<'t> RequestError<'t> {
         // A long error is truncated when it is stored, and then lacks its closing quote.
         let (rest, clock) = ClockOffset::split_off(rest);
         let quoted = rest.strip_prefix(": '").unwrap_or_default();
-        let body = quoted.strip_suffix('\'').unwrap_or(quoted);
+        let body = quoted.trim_suffix('\'');
         Some(Self::Answered {
             status,
             body,

@@ -190,7 +190,7 @@ fn with_request<T>(
     let request = Request {
         method: &kept.method.parse().unwrap_or_default(),
         url: &url,
-        tail: rest_path.strip_prefix('/').unwrap_or(rest_path),
+        tail: rest_path.trim_prefix('/'),
         headers: &headers,
         body: &Bytes::from(kept.body.clone()),
     };

@@ -143,10 +143,7 @@ impl Reader {
 
     /// Records the statements of one request. Sekali's literals have no semicolons.
     fn run(&mut self, sql: &str, transcript: &mut Transcript) {
-        if let Some(comment) = sql
-            .strip_prefix("/* ")
-            .and_then(|sql| sql.strip_suffix(" */"))
-        {
+        if let Some(comment) = sql.strip_circumfix("/* ", " */") {
             self.note_comment(comment, transcript);
             return;
         }

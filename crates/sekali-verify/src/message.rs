@@ -210,7 +210,7 @@ fn host(scheme: &str, authority: &str) -> String {
         ":443"
     };
     let host = authority.rsplit('@').next().unwrap_or_default();
-    let host = host.strip_suffix(port).unwrap_or(host);
+    let host = host.trim_suffix(port);
     host.to_ascii_lowercase()
 }
 

@@ -464,7 +464,7 @@ fn nonce(headers: &HeaderMap) -> Result<Option<String>, Unreadable> {
 
 /// Returns the content of an HTTP quoted string, or `None` if the value is not one.
 fn unquote(value: &str) -> Option<String> {
-    let mut characters = value.strip_prefix('"')?.strip_suffix('"')?.chars();
+    let mut characters = value.strip_circumfix('"', '"')?.chars();
     let mut text = String::new();
     while let Some(character) = characters.next() {
         text.push(match character {

@@ -111,10 +111,7 @@ fn expression(default: &str) -> String {
             .chars()
             .all(|character| character.is_alphanumeric() || character == '_')
         && !KEYWORDS.contains(&&*default.to_lowercase());
-    match default
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'))
-    {
+    match default.strip_circumfix('"', '"') {
         Some(text) => format!("'{}'", text.replace("\"\"", "\"").replace('\'', "''")),
         None if is_name => format!("'{default}'"),
         None => format!("({default})"),

@@ -152,8 +152,7 @@ impl HostPattern {
             !label.is_empty() && label.bytes().all(is_part)
         });
         let is_address = host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'))
+            .strip_circumfix('[', ']')
             .is_some_and(|host| host.parse::<std::net::Ipv6Addr>().is_ok());
 
         // A trailing `*` would match domains of other owners.

@@ -345,10 +345,7 @@ impl FetchedObject {
                 "{time}" => time.to_string().into(),
                 "{time_unix}" => time.as_second().into(),
                 "{time_millis}" => time.as_millisecond().into(),
-                _ => match template
-                    .strip_prefix('{')
-                    .and_then(|rest| rest.strip_suffix('}'))
-                {
+                _ => match template.strip_circumfix('{', '}') {
                     Some(pointer) => {
                         serde_json::from_str(self.item().find(pointer)?.0.get()).ok()?
                     }

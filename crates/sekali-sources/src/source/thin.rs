@@ -36,9 +36,7 @@ struct ThinType<'s> {
 
 impl ThinEvents {
     fn without_prefix<'t>(&self, event_type: &'t str) -> &'t str {
-        event_type
-            .strip_prefix(&self.type_prefix)
-            .unwrap_or(event_type)
+        event_type.trim_prefix(&self.type_prefix)
     }
 }
 

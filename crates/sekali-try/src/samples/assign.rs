@@ -44,7 +44,7 @@ impl FromStr for Assignment {
     fn from_str(text: &str) -> Result<Self, String> {
         let (target, value) = text.split_once('=').ok_or("expected PATH=VALUE")?;
         let is_json = target.ends_with(':');
-        let target = target.strip_suffix(':').unwrap_or(target);
+        let target = target.trim_suffix(':');
         if is_json {
             Json::parse(value.as_bytes()).map_err(|_| format!("{value} is not JSON"))?;
         }

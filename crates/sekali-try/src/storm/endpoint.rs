@@ -327,7 +327,7 @@ async fn exchange(
         }
         Ok(Answer::Status(
             head.status.as_u16(),
-            String::from_utf8_lossy(&start).into_owned(),
+            String::from_utf8_lossy_owned(start),
         ))
     };
 

@@ -186,7 +186,7 @@ async fn shell(command: &str) -> anyhow::Result<String> {
         output.status,
         String::from_utf8_lossy(&output.stderr).trim()
     );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// Reads lines as rows, whose values are separated by tabs or by `|`.

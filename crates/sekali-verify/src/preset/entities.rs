@@ -82,7 +82,7 @@ pub fn singular(word: &str) -> String {
         Some(stem) => format!("{stem}y"),
         None if ends(&["ss", "us", "is"]) => word.to_owned(),
         None if ends(&["sses", "xes", "ches", "shes"]) => word[..word.len() - 2].to_owned(),
-        None => word.strip_suffix('s').unwrap_or(word).to_owned(),
+        None => word.trim_suffix('s').to_owned(),
     }
 }
 

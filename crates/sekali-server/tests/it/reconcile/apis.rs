@@ -43,7 +43,7 @@ fn json_body(request: &TlsRequest) -> ApiResult<Value> {
 /// Returns what a route has in place of the pattern's `*`.
 fn id_in<'r>(route: &'r str, pattern: &str) -> Option<&'r str> {
     let (before, after) = pattern.split_once('*')?;
-    route.strip_prefix(before)?.strip_suffix(after)
+    route.strip_circumfix(before, after)
 }
 
 fn parse_time(text: Option<&str>) -> ApiResult<i64> {

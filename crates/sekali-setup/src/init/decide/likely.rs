@@ -58,7 +58,7 @@ impl Matcher<'_> {
 
     /// Compares a column's name with the path of a field.
     pub(crate) fn likeness(&self, column: &TableColumn, path: &str) -> Likeness {
-        let field_words = words(path.strip_prefix(&self.object.at).unwrap_or(path));
+        let field_words = words(path.trim_prefix(&self.object.at));
         let column_words = words(&column.name);
         let context = self.context_words();
         let own_words: Vec<String> = column_words

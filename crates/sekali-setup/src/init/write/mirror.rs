@@ -116,10 +116,7 @@ fn chosen_kinds(preset: &Preset, names: &str) -> anyhow::Result<Vec<String>> {
 
     let known = Vec::from_iter(kinds.into_iter().map(|kind| kind.name));
     let find = |name: &str| {
-        let singular = name
-            .strip_suffix('s')
-            .unwrap_or(name)
-            .replace(['-', '.'], "_");
+        let singular = name.trim_suffix('s').replace(['-', '.'], "_");
         let found = known
             .iter()
             .find(|kind| kind.eq_ignore_ascii_case(&singular));

@@ -209,7 +209,7 @@ impl Filter {
 
 /// Returns the path of the member in a filter of the form `.name == null`.
 fn null_member(filter: &str) -> Option<Path> {
-    let name = filter.trim().strip_prefix('.')?.strip_suffix(" == null")?;
+    let name = filter.trim().strip_circumfix('.', " == null")?;
     let is_plain = !name.is_empty()
         && name
             .bytes()

@@ -70,7 +70,7 @@ fn typed(cell: &Cell, kind: ParameterKind, time_offset: Option<&str>) -> Option<
 
 /// Returns whether the text is a number without an exponent.
 fn is_decimal(text: &str) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = text.trim_prefix('-');
     let (whole, part) = digits.split_once('.').unwrap_or((digits, "0"));
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     is_number(whole) && is_number(part)

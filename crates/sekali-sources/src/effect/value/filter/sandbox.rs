@@ -210,7 +210,7 @@ impl HelperProcess {
         Ok(if problem.is_empty() {
             Ok(output)
         } else {
-            Err(String::from_utf8_lossy(&problem).into_owned())
+            Err(String::from_utf8_lossy_owned(problem))
         })
     }
 
