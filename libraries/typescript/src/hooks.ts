@@ -128,6 +128,8 @@ interface PostgresQuery extends Promise<unknown> {
   strings: string[];
   executed: boolean;
   cursorFn?: unknown;
+  /** The queries of a `batch`. */
+  parts?: PostgresQuery[];
   handler(query: PostgresQuery): void;
   reject(error: unknown): void;
 }
@@ -145,11 +147,16 @@ export function hookPostgres(sql: Postgres): object {
   hookOwnConnection(sql, sample.handler, ["begin", "reserve", "file"]);
   wrap(Object.getPrototypeOf(sample), "handle", (asUsual, _: [], query: PostgresQuery) => {
     const scope = query.executed ? undefined : scopeOf(query.handler, "statement");
-    if (scope?.isStrict) query.handler = routed(scope, query.handler);
-    else scope?.noteStatement(query.strings.join("?"));
+    // A query also reads its options from its handler.
+    if (scope?.isStrict) query.handler = Object.assign(routed(scope, query.handler), query.handler);
+    else scope?.noteStatement(textOfQuery(query));
     return asUsual();
   });
   return sample.handler;
+}
+
+function textOfQuery({ parts, strings }: PostgresQuery): string {
+  return parts?.map(textOfQuery).join(";") ?? strings.join("?");
 }
 
 /** Returns a handler that passes a query to the event's transaction in place of the pool. */
@@ -161,7 +168,7 @@ function routed(scope: Scope, ofPool: PostgresQuery["handler"]): PostgresQuery["
     };
     const asUsual = () => sendTo(ofPool);
     // Any statement in a cursor's loop would wait for the cursor, and so would the rollback.
-    const sent = query.cursorFn ? scope.refuse("a cursor", asUsual) : scope.send(query.strings.join("?"), (tx: Postgres) => sendTo(tx.unsafe("").handler), asUsual);
-    sent.catch(query.reject);
+    const sent = query.cursorFn ? scope.refuse("a cursor", asUsual) : scope.send(textOfQuery(query), (tx: Postgres) => sendTo(tx.unsafe("").handler), asUsual);
+    sent.catch((error) => query.reject(error));
   };
 }
