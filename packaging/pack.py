@@ -246,7 +246,7 @@ def pack_npm(job: Job) -> list[Path]:
     launcher: dict[str, object] = {
         "keywords": KEYWORDS,
         "bin": {"sekali": "sekali.js"},
-        "engines": {"node": ">=18"},
+        "engines": {"node": ">=26"},
         "optionalDependencies": {f"sekali-{name}": VERSION for name in NPM_PLATFORMS},
     }
     system = "linux" if job.binary.is_linux else "darwin"

@@ -26,7 +26,7 @@ install_tools() {
     rm -rf "$tools"
     mkdir -p "$tools"
     cp scripts/lint/package{,-lock}.json "$tools"
-    (cd "$tools" && npm ci --ignore-scripts --no-audit --no-fund --loglevel error) &
+    (cd "$tools" && npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel error) &
     npm=$!
     python3 -m venv "$tools/python"
     "$tools/python/bin/pip" install --quiet --no-compile --disable-pip-version-check -r scripts/lint/python.txt &
@@ -194,7 +194,7 @@ echo '{ "type": "commonjs" }' >package.json # what Node assumes for .js, but Bio
 PATH=$tools/node_modules/.bin:$tools/python/bin:$PATH
 
 check node "$all_files" biome lint --error-on-warnings
-check node "$typed_files" tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --module nodenext --target es2022
+check node "$typed_files" tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --module nodenext --target es2025
 check python "$all_files" ruff check --quiet
 MYPYPATH=libraries/python check python "$typed_files" mypy --strict --scripts-are-modules --cache-dir "$tools/mypy"
 check php "$all_files" phpcs --standard=PSR12

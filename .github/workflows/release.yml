@@ -29,7 +29,7 @@ jobs:
           python-version: "3.12"
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - name: Read the version
         run: cargo metadata --no-deps --format-version 1 | jq -r '"VERSION=" + .packages[0].version' >>"$GITHUB_ENV"
       - name: Check that the tag matches Cargo.toml
@@ -102,7 +102,7 @@ jobs:
           merge-multiple: true
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - name: Publish the binaries, then the launcher that depends on them
         env:
           DIST_TAG: ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}

@@ -4,8 +4,10 @@
 // transaction with the statements of express-apply.mjs, because a job may run twice.
 import { createHash } from 'node:crypto';
 import cluster from 'node:cluster';
-import PgBoss from 'pg-boss';
+import { PgBoss } from 'pg-boss';
 import { pipelinedPool, serve } from './common.mjs';
+
+/** @import { Job } from 'pg-boss' */
 
 /**
  * @typedef {object} DocumentEvent
@@ -28,7 +30,7 @@ const DOCUMENT = {
 const COUNTER = { name: 'counter', text: 'update counters set applied = applied + 1 where entity_id = $1' };
 
 /**
- * @param {PgBoss.Job<DocumentEvent>} job
+ * @param {Job<DocumentEvent>} job
  * @returns {Promise<void>}
  */
 async function apply({ data: { event_id, event_type, entity, data } }) {
@@ -50,7 +52,7 @@ async function apply({ data: { event_id, event_type, entity, data } }) {
 await boss.start();
 if (cluster.isPrimary) await boss.createQueue(QUEUE);
 if (cluster.isWorker || process.env.WORKERS === '1') {
-  await boss.work(QUEUE, { batchSize: 1000, pollingIntervalSeconds: 0.5 }, (/** @type {PgBoss.Job<DocumentEvent>[]} */ jobs) => Promise.all(jobs.map(apply)).then(() => {}));
+  await boss.work(QUEUE, { batchSize: 1000, pollingIntervalSeconds: 0.5 }, (/** @type {Job<DocumentEvent>[]} */ jobs) => Promise.all(jobs.map(apply)).then(() => {}));
 }
 serve(async (req, res) => {
   const event = JSON.parse(req.body);

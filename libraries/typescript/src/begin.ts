@@ -79,7 +79,7 @@ function limited<Tx extends object>(database: Database<Tx>, strict: Strict, arou
       }
     };
     try {
-      const value = await Promise.race([around(inside), limit.overdue]);
+      const value = await Promise.race([around(inside), limit.overdue.promise]);
       transaction?.end(commits);
       return value;
     } finally {
@@ -90,14 +90,9 @@ function limited<Tx extends object>(database: Database<Tx>, strict: Strict, arou
 
 class TimeLimit {
   /** Rejects if the rollback after the limit takes too long. */
-  readonly overdue: Promise<never>;
-  private giveUp: (error: Error) => void = ignore;
+  readonly overdue = Promise.withResolvers<never>();
 
-  constructor(private readonly ms: number | undefined) {
-    this.overdue = new Promise((_, reject) => {
-      this.giveUp = reject;
-    });
-  }
+  constructor(private readonly ms: number | undefined) {}
 
   /**
    * Rejects if `work` takes too long.
@@ -109,7 +104,7 @@ class TimeLimit {
       const timer = setTimeout(() => {
         const error = new Error(`the transaction took over ${this.ms} ms; move slow calls to prepare, or raise timeoutMs`);
         reject(error);
-        setTimeout(this.giveUp, ROLLBACK_MS, error).unref();
+        setTimeout(this.overdue.reject, ROLLBACK_MS, error).unref();
       }, this.ms);
       work.finally(() => clearTimeout(timer)).then(resolve, reject);
     });

@@ -234,7 +234,7 @@ export class Guard {
 
   /** Returns the innermost open level of the running code. */
   private level(): Level {
-    return [...this.nested].reverse().find((level) => here().includes(level)) ?? this.root;
+    return [...this.nested].findLast((level) => here().includes(level)) ?? this.root;
   }
 
   /** Marks the open savepoints to which the running code does not belong. */

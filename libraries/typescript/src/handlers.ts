@@ -341,11 +341,9 @@ async function reportFailures(onError: NonNullable<Settings<object>["onError"]>,
   };
   const reports = failures.filter(({ error }) => !(error instanceof Wait)).map(report);
 
-  let timer: NodeJS.Timeout | undefined;
-  const limit = new Promise((resolve) => {
-    timer = setTimeout(resolve, ON_ERROR_MS);
-  });
-  await Promise.race([Promise.all(reports), limit]);
+  const limit = Promise.withResolvers<void>();
+  const timer = setTimeout(limit.resolve, ON_ERROR_MS);
+  await Promise.race([Promise.all(reports), limit.promise]);
   clearTimeout(timer);
 }
 

@@ -6,19 +6,26 @@ import { expect, test } from "vitest";
 
 const manifest = JSON.parse(readFileSync("node_modules/sekali-app/package.json", "utf8"));
 
-function compile(file, resolution) {
-  const flags = ["--noEmit", "--strict", "--skipLibCheck", "--target", "es2022", "--types", "node", "--module", "esnext", "--moduleResolution", resolution];
+function compile(file) {
+  const flags = ["--noEmit", "--strict", "--skipLibCheck", "--target", "es2025", "--types", "node", "--module", "esnext", "--moduleResolution", "bundler"];
   return spawnSync("node_modules/.bin/tsc", [...flags, file], { encoding: "utf8" });
 }
 
-test('each subpath has types with the moduleResolution "node"', () => {
+test("each subpath has types", () => {
   const lines = Object.keys(manifest.exports).map((path, index) => `export * as part${index} from "${join("sekali-app", path)}";`);
   writeFileSync("subpaths.ts", lines.join("\n"));
-  expect(compile("subpaths.ts", "node")).toMatchObject({ stdout: "", status: 0 });
+  expect(compile("subpaths.ts")).toMatchObject({ stdout: "", status: 0 });
+});
+
+// TypeScript 7 no longer has this mode, so no compiler checks it here.
+test('the moduleResolution "node", which ignores `exports`, is given the same types', () => {
+  const { ".": main, ...subpaths } = manifest.exports;
+  expect(manifest.types).toBe(main.types);
+  expect(manifest.typesVersions["*"]).toEqual(Object.fromEntries(Object.entries(subpaths).map(([path, { types }]) => [join(path), [types]])));
 });
 
 test("handlers take Stripe's types, and those without types compile as before", () => {
-  expect(compile("payloads.ts", "bundler")).toMatchObject({ stdout: "", status: 0 });
+  expect(compile("payloads.ts")).toMatchObject({ stdout: "", status: 0 });
 });
 
 /** Writes a package that has only a manifest, and returns its archive. */

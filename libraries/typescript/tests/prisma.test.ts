@@ -114,6 +114,6 @@ test("the adapters compile under strict, and tx keeps its type", () => {
       });
     }`;
   writeFileSync("types.mts", source);
-  const flags = ["--noEmit", "--strict", "--skipLibCheck", "--module", "esnext", "--moduleResolution", "bundler", "--target", "es2022", "--types", "node"];
+  const flags = ["--noEmit", "--strict", "--skipLibCheck", "--module", "esnext", "--moduleResolution", "bundler", "--target", "es2025", "--types", "node"];
   expect(spawnSync("node_modules/.bin/tsc", [...flags, "types.mts"], { encoding: "utf8" })).toMatchObject({ stdout: "", status: 0 });
 });

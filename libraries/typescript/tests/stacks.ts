@@ -144,7 +144,9 @@ async function drizzleOnPg(size, options) {
 async function drizzleOnPostgresJs(size, options) {
   const client = (await import("postgres")).default({ ...login, max: size, onnotice() {} });
   const db = (await import("drizzle-orm/postgres-js")).drizzle({ client });
-  return drizzle(db, client, options, { forms: { template: (id) => client`insert into ledger values (${id})` }, refused: { reserve: () => client.reserve(), cursor: () => client`select 1`.cursor(() => {}) } });
+  const template = (id) => client`insert into ledger values (${id})`;
+  const forms = { template, batch: (id) => client.batch([client`select 1`, template(id)]) };
+  return drizzle(db, client, options, { forms, refused: { reserve: () => client.reserve(), cursor: () => client`select 1`.cursor(() => {}) } });
 }
 
 async function drizzleOnMysql2(size, options) {
