@@ -84,7 +84,7 @@ impl KeptHeaders {
                 Json::String(Text::Borrowed(plain)) => {
                     HeaderValue::from_maybe_shared(bytes.slice_ref(plain.as_bytes()))
                 }
-                escaped => HeaderValue::from_str(escaped.as_str()?),
+                escaped => HeaderValue::from_bytes(escaped.as_str()?.as_bytes()),
             };
             Some((name, value.ok()?))
         };
@@ -156,7 +156,8 @@ mod tests {
     fn only_listed_headers_are_kept_and_read_back() {
         let names = ["x-b", "authorization", "x-a"].map(HeaderName::from_static);
         let mut headers = HeaderMap::new();
-        headers.insert("x-a", HeaderValue::from_static("quote \" and \\"));
+        let escaped = HeaderValue::from_bytes("quote \", \\ and ü".as_bytes());
+        headers.insert("x-a", escaped.unwrap());
         headers.insert("x-other", HeaderValue::from_static("not kept"));
         headers.insert("authorization", HeaderValue::from_static("Bearer fake"));
         let text = KeptHeaders::new(names.into()).write(&headers);

@@ -168,7 +168,7 @@ fn with_request<T>(
     let header = |(name, value): &(String, String)| {
         HeaderName::try_from(name)
             .ok()
-            .zip(HeaderValue::try_from(value).ok())
+            .zip(HeaderValue::from_bytes(value.as_bytes()).ok())
     };
     let headers: HeaderMap = pairs.iter().filter_map(header).collect();
 

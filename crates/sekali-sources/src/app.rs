@@ -524,7 +524,9 @@ impl AppProtocol {
             ("idempotency-key", once_key.as_deref()),
             ("traceparent", request.event.message.traceparent.as_deref()),
         ] {
-            if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+            if let Some(value) =
+                value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok())
+            {
                 headers.insert(name, value);
             }
         }

@@ -255,7 +255,7 @@ impl Forward {
             .into_iter()
             .chain(metadata.map(|(name, value)| (name, self.header_encoding.encode(value))))
         {
-            let value = HeaderValue::from_str(&value).map_err(|_| {
+            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
                 format!("{name} contains characters that are not allowed in an HTTP header")
             })?;
             headers.insert(HeaderName::from_static(name), value);

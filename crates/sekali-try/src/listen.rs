@@ -263,7 +263,7 @@ impl ListenSession {
         for (name, value) in message.headers.clone().into_iter().chain(metadata) {
             // Skip an id that is not a valid header value. It is also in the body.
             if let Ok(name) = name.parse::<http::HeaderName>()
-                && let Ok(value) = value.parse()
+                && let Ok(value) = http::HeaderValue::from_bytes(value.as_bytes())
             {
                 headers.insert(name, value);
             }

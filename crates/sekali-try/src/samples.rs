@@ -65,8 +65,8 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
         .trim()
         .parse()
         .map_err(|_| format!("{name} is not a valid header name"))?;
-    let value =
-        HeaderValue::from_str(value.trim()).map_err(|_| "invalid header value".to_owned())?;
+    let value = HeaderValue::from_bytes(value.trim().as_bytes())
+        .map_err(|_| "invalid header value".to_owned())?;
     Ok((name, value))
 }
 
@@ -192,7 +192,7 @@ impl Sample {
             let id = ids
                 .id_for(&self.body)
                 .unwrap_or_else(|_| ids::id_from_hash(&self.body));
-            let id = HeaderValue::from_str(&id)
+            let id = HeaderValue::from_bytes(id.as_bytes())
                 .with_context(|| format!("the id of {} does not fit into a header", self.place))?;
             self.headers.insert(name, id);
         }

@@ -292,7 +292,10 @@ impl SendArgs {
             if let Some(name) = &ids.header
                 && !headers.contains_key(name)
             {
-                headers.insert(name, HeaderValue::from_str(&ids.id_for(&body)?)?);
+                headers.insert(
+                    name,
+                    HeaderValue::from_bytes(ids.id_for(&body)?.as_bytes())?,
+                );
             }
             for (name, value) in &extra_headers {
                 headers.insert(name, value.clone());

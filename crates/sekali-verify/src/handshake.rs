@@ -376,7 +376,7 @@ impl Verifier {
         };
 
         let content_type = reply.content_type.as_deref().or(default_type);
-        if let Some(Ok(value)) = content_type.map(HeaderValue::from_str) {
+        if let Some(Ok(value)) = content_type.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
             headers.insert(http::header::CONTENT_TYPE, value);
         }
 

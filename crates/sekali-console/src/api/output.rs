@@ -97,7 +97,7 @@ impl<L: BareList> EndpointOutput for Page<L> {
         });
 
         if let Some(url) = next
-            && let Ok(link) = HeaderValue::try_from(format!("<{url}>; rel=\"next\""))
+            && let Ok(link) = HeaderValue::from_bytes(format!("<{url}>; rel=\"next\"").as_bytes())
         {
             response.headers_mut().insert(header::LINK, link);
         }

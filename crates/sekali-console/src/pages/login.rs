@@ -154,7 +154,7 @@ pub(super) async fn log_out(
 
 fn with_cookie(mut response: Response, cookie: &str) -> Response {
     // The cookie has only hex digits and fixed text, so this cannot fail.
-    if let Ok(cookie) = HeaderValue::from_str(cookie) {
+    if let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
     response

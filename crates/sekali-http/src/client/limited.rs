@@ -148,7 +148,8 @@ fn outgoing(request: &FetchRequest) -> OutgoingRequest {
 /// Sets the URI and the `Host` and `User-Agent` headers.
 fn set_target(request: &mut OutgoingRequest, target: &CheckedUrl) -> Result<(), FetchError> {
     *request.uri_mut() = target.uri().map_err(FetchError::exchange)?;
-    let host = HeaderValue::from_str(&target.authority).map_err(FetchError::exchange)?;
+    let host =
+        HeaderValue::from_bytes(target.authority.as_bytes()).map_err(FetchError::exchange)?;
     let headers = request.headers_mut();
     headers.insert(header::HOST, host);
     headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));

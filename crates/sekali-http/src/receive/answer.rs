@@ -65,7 +65,10 @@ impl CustomBody {
     /// Headers that are not valid in HTTP are left out.
     pub(crate) fn stored(answer: StoredAnswer) -> Self {
         let header = |(name, value): (String, String)| {
-            Some((name.parse().ok()?, HeaderValue::from_str(&value).ok()?))
+            Some((
+                name.parse().ok()?,
+                HeaderValue::from_bytes(value.as_bytes()).ok()?,
+            ))
         };
         Self {
             headers: answer.headers.into_iter().filter_map(header).collect(),
@@ -75,7 +78,7 @@ impl CustomBody {
 
     /// Creates a body with its content type. An empty body gets none.
     fn new(text: &str, content_type: &str) -> Self {
-        let headers = match HeaderValue::from_str(content_type) {
+        let headers = match HeaderValue::from_bytes(content_type.as_bytes()) {
             Ok(value) if !text.is_empty() => vec![(header::CONTENT_TYPE, value)],
             _ => Vec::new(),
         };
@@ -124,7 +127,7 @@ impl IntoResponse for HttpAnswer {
         headers.remove(header::CONTENT_TYPE);
         headers.extend(body.headers);
 
-        if let Ok(id) = HeaderValue::from_str(&self.request_id) {
+        if let Ok(id) = HeaderValue::from_bytes(self.request_id.as_bytes()) {
             headers.insert(REQUEST_ID, id);
         }
         if let Some(seconds) = self.retry_after_secs {
@@ -150,7 +153,7 @@ pub(crate) fn plain(status: StatusCode, message: &'static str) -> Response {
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
-    if let Ok(id) = HeaderValue::from_str(&request_id()) {
+    if let Ok(id) = HeaderValue::from_bytes(request_id().as_bytes()) {
         response.headers_mut().insert(REQUEST_ID, id);
     }
     response

@@ -62,7 +62,7 @@ impl HookRequest<'_> {
                 response.headers_mut().insert(name, value);
             }
         }
-        if let Ok(id) = HeaderValue::from_str(&self.request_id) {
+        if let Ok(id) = HeaderValue::from_bytes(self.request_id.as_bytes()) {
             response.headers_mut().insert(REQUEST_ID, id);
         }
         response

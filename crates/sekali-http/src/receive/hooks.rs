@@ -114,7 +114,7 @@ fn wrong_method(state: &ReceiverState, source: &Source) -> Response {
     );
     let mut methods: Vec<&str> = source.methods().map(Method::as_str).collect();
     methods.dedup();
-    if let Ok(value) = HeaderValue::from_str(&methods.join(", ")) {
+    if let Ok(value) = HeaderValue::from_bytes(methods.join(", ").as_bytes()) {
         response.headers_mut().insert(header::ALLOW, value);
     }
     response

@@ -23,7 +23,7 @@ pub(super) struct AuthHeader {
 
 impl AuthHeader {
     fn new(name: HeaderName, value: &str) -> Option<Self> {
-        let mut value = HeaderValue::from_str(value).ok()?;
+        let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         value.set_sensitive(true);
         Some(Self { name, value })
     }

@@ -225,10 +225,10 @@ impl<'r> Client<'r> {
         if let Some(name) = tenant_header
             && !self.tenant.is_empty()
         {
-            request = request.header(name, &self.tenant);
+            request = request.header(name, self.tenant.as_bytes());
         }
         for (name, value) in &self.headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         if request
             .headers_ref()

@@ -373,7 +373,7 @@ impl FetchedObject {
                         name.parse::<HeaderName>().ok().zip(
                             value
                                 .as_str()
-                                .and_then(|text| text.parse::<HeaderValue>().ok()),
+                                .and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok()),
                         ),
                     );
                 } else if !steps.is_empty() || self.item().member(name).is_none() {

@@ -304,7 +304,8 @@ impl EntryReader<'_> {
         let mut headers: HeaderMap = logged
             .chain(described)
             .filter_map(|(name, value)| {
-                Some((name.parse::<HeaderName>().ok()?, value?.parse().ok()?))
+                let value = http::HeaderValue::from_bytes(value?.as_bytes()).ok()?;
+                Some((name.parse::<HeaderName>().ok()?, value))
             })
             .collect();
         // A log has the payload as JSON, even if it was delivered as a form.

@@ -238,7 +238,7 @@ impl DemoSigner {
 
         let mut headers = verifier.sign(signed_body, signed_at_ms)?;
         if event.source == DemoSource::Research {
-            headers.insert(ID_HEADER, HeaderValue::from_str(&request.id())?);
+            headers.insert(ID_HEADER, HeaderValue::from_bytes(request.id().as_bytes())?);
         }
         Ok(SignedRequest {
             headers,

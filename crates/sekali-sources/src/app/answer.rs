@@ -323,7 +323,7 @@ impl AnswerJson {
 impl ResponseJson {
     fn into_stored(self) -> Result<StoredAnswer, Failure> {
         let is_valid = (200..600).contains(&self.status)
-            && http::HeaderValue::from_str(&self.content_type).is_ok();
+            && http::HeaderValue::from_bytes(self.content_type.as_bytes()).is_ok();
         match BASE64_STANDARD.decode(self.body) {
             Ok(body) if is_valid => Ok(StoredAnswer {
                 status: self.status,

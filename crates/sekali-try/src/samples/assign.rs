@@ -79,9 +79,7 @@ impl Assignment {
     pub(super) fn apply(&self, samples: &mut [Sample]) -> anyhow::Result<()> {
         match &self.target {
             AssignedField::Header(name) => {
-                let value: http::HeaderValue = self
-                    .value
-                    .parse()
+                let value = http::HeaderValue::from_bytes(self.value.as_bytes())
                     .context("the value does not fit into a header")?;
                 for sample in samples {
                     sample.headers.insert(name, value.clone());
@@ -181,7 +179,7 @@ impl Assignment {
             .flat_map(|sample| sample.headers.values_mut());
         for value in header_values {
             if *value == old
-                && let Ok(new) = self.value.parse()
+                && let Ok(new) = http::HeaderValue::from_bytes(self.value.as_bytes())
             {
                 *value = new;
                 has_changed = true;

@@ -81,7 +81,7 @@ impl DiagnosisInput<'_> {
                     continue;
                 };
                 let text = headers.get(name)?.to_str().ok()?;
-                let value = HeaderValue::from_str(&digits(text)?).ok()?;
+                let value = HeaderValue::from_bytes(digits(text)?.as_bytes()).ok()?;
                 headers.insert(name, value);
             }
             Some(headers)

@@ -161,7 +161,7 @@ impl DraftRequest<'_> {
     }
 
     fn set_header(&mut self, name: &HeaderName, value: &str) -> Option<()> {
-        let value = HeaderValue::from_str(value).ok()?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         self.request.headers.insert(name, value);
         Some(())
     }

@@ -25,7 +25,7 @@ pub(super) fn sign(
 ) -> Option<Outgoing> {
     let set = |request: &mut Outgoing, name: &str, value: &str| {
         let name: HeaderName = name.parse().ok()?;
-        let value = HeaderValue::from_str(value).ok()?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         request.headers.insert(name, value);
         Some(())
     };

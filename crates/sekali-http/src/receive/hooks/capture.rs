@@ -280,7 +280,7 @@ mod tests {
             assert!(redactor.url(&url, tail).contains("sha256:"), "{url}");
         }
         let other = HeaderName::from_static("x-other");
-        let value = |text: &str| HeaderValue::from_str(text).unwrap();
+        let value = |text: &str| HeaderValue::from_bytes(text.as_bytes()).unwrap();
         assert!(
             redactor
                 .header(&other, &value(TOKEN))

@@ -129,7 +129,10 @@ mod tests {
     fn hops(values: &[&str]) -> Option<Vec<String>> {
         let mut headers = HeaderMap::new();
         for value in values {
-            headers.append(FORWARDED, HeaderValue::from_str(value).unwrap());
+            headers.append(
+                FORWARDED,
+                HeaderValue::from_bytes(value.as_bytes()).unwrap(),
+            );
         }
         let text = |hop: Hop| {
             let address = hop

@@ -100,7 +100,7 @@ pub(crate) fn with_headers(preset: &Preset, request: &Sample, object: &Object) -
         (&preset.map.scope, "tenant.example"),
     ] {
         if let Some(ValueSource::Header(name)) = places.iter().flat_map(ValueSources::all).next()
-            && let Ok(value) = HeaderValue::from_str(value)
+            && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
         {
             request.headers.entry(name).or_insert(value);
         }

@@ -33,7 +33,7 @@ impl Request {
     pub(crate) fn with(mut self, name: &'static str, value: &str) -> Self {
         let name = HeaderName::from_static(name);
         self.headers
-            .insert(name, HeaderValue::from_str(value).unwrap());
+            .insert(name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         self
     }
 }
