@@ -16,10 +16,10 @@ function sns({ body, params }) {
     const response = Object.assign(new EventEmitter(), { statusCode: 200 });
     setImmediate(() => {
       answer(response);
-      response.emit("data", params.cert_pem);
+      response.emit("data", Buffer.from(params.cert_pem));
       response.emit("end");
     });
-    return new EventEmitter();
+    return Object.assign(new EventEmitter(), { setTimeout() {} });
   };
   return new Promise((done, refuse) => new MessageValidator().validate(body, (problem) => (problem ? refuse(problem) : done(true))));
 }
