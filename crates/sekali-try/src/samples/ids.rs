@@ -9,6 +9,8 @@ use sha2::{Digest as _, Sha256};
 pub(crate) struct IdLocation {
     pub(crate) header: Option<HeaderName>,
     body: Option<Pointer>,
+    /// Whether the header only repeats the id of the body. Otherwise, it is an id of its own.
+    is_repeated: bool,
 }
 
 impl IdLocation {
@@ -23,7 +25,11 @@ impl IdLocation {
                 _ => {}
             }
         }
-        Self { header, body }
+        Self {
+            header,
+            body,
+            is_repeated: false,
+        }
     }
 
     /// Returns the default location for senders without a preset.
@@ -31,6 +37,7 @@ impl IdLocation {
         Ok(Self {
             header: Some(HeaderName::from_static("x-webhook-id")),
             body: Some("/event_id".parse()?),
+            is_repeated: true,
         })
     }
 
@@ -48,19 +55,22 @@ impl IdLocation {
             }
             None => self.header.clone(),
         };
-        let body = body.or(self.body.as_ref()).cloned();
-        Ok(Self { header, body })
+        Ok(Self {
+            header,
+            body: body.or(self.body.as_ref()).cloned(),
+            is_repeated: self.is_repeated || body.is_some(),
+        })
     }
 
     /// Reads the id from a body. If the id is sent only in a header, derives it from the body's
     /// hash.
     pub(crate) fn id_for(&self, body: &[u8]) -> anyhow::Result<String> {
-        match &self.body {
-            Some(pointer) => {
-                event_id(body, pointer).with_context(|| format!("an event has no id at {pointer}"))
-            }
-            None => Ok(id_from_hash(body)),
-        }
+        let Some(pointer) = &self.body else {
+            return Ok(id_from_hash(body));
+        };
+        event_id(body, pointer)
+            .or_else(|| (!self.is_repeated).then(|| id_from_hash(body)))
+            .with_context(|| format!("an event has no id at {pointer}"))
     }
 }
 
@@ -75,5 +85,23 @@ pub(crate) fn event_id(body: &[u8], pointer: &Pointer) -> Option<String> {
     match json.get(pointer).ok()?? {
         Json::Number(number) => Some((*number).to_owned()),
         value => value.as_str().map(str::to_owned),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_that_is_an_id_of_its_own_needs_none_in_the_body() {
+        let places = ["/metadata/uuid", "header:webhook-id"].map(|place| place.parse().unwrap());
+        let ids = IdLocation::from_sources(places.iter());
+        assert_eq!(ids.id_for(br#"{"metadata":{"uuid":"u"}}"#).unwrap(), "u");
+        assert_eq!(ids.id_for(b"{}").unwrap(), id_from_hash(b"{}"));
+
+        let named = ids.with_overrides(None, Some(&"/id".parse().unwrap()));
+        let error = named.unwrap().id_for(b"{}").unwrap_err();
+        assert_eq!(error.to_string(), "an event has no id at /id");
+        assert!(IdLocation::generic().unwrap().id_for(b"{}").is_err());
     }
 }
