@@ -42,7 +42,8 @@ console.debug = () => {};
 // Every check is true, or false, or throws.
 const checks = {
   stripe: (r, h) => !!Stripe.webhooks.constructEvent(r.body, h["stripe-signature"], r.secret),
-  svix: (r, h) => !!new SvixWebhook(r.secret).verify(r.body, h),
+  // It returns nothing, and throws for a wrong signature.
+  svix: (r, h) => new SvixWebhook(r.secret).verify(r.body, h) === undefined,
   "standard-webhooks": (r, h) => !!new StandardWebhook(r.secret).verify(r.body, h),
   // These send by the standard; each writes the key in its own way.
   bigcommerce: (r, h) => !!new StandardWebhook(btoa(r.secret)).verify(r.body, h),
