@@ -249,6 +249,7 @@ mod soak {
             let secret = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
             let start = store
                 .receiver(&init.read("own.toml"), &init.read("own.sql"))
+                .without_api()
                 .env(&secret, crate::forwarded::APPLICATION_SECRET);
             let server = start.serve();
             let sql = [
