@@ -26,6 +26,7 @@ grant select, insert, update on webhook_row_owners to sekali_receiver@'%';
 grant select, insert, update on webhook_positions to sekali_receiver@'%';
 grant select, insert, update on webhook_rejections to sekali_receiver@'%';
 grant select, insert, update on webhook_row_keys to sekali_receiver@'%';
+grant select, insert, update on webhook_addresses to sekali_receiver@'%';
 -- The evidence behind the verdict.
 grant select, insert, update, delete on webhook_nodes to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_outages to sekali_receiver@'%';
@@ -58,7 +59,7 @@ grant select, insert, update, delete on webhook_unhandled to sekali_receiver@'%'
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
 -- Replays: progress can change, but not the filter, author or reason.
-grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver@'%';
+grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at, outcome) on webhook_replays to sekali_receiver@'%';
 -- Access to the console, and the append-only audit log.
 grant select, insert, delete on webhook_tokens to sekali_receiver@'%';
 grant select, insert, delete on webhook_sessions to sekali_receiver@'%';
@@ -93,9 +94,10 @@ grant select, delete,
 grant select, delete, update (message) on webhook_outbox_attempts to sekali_keeper@'%';
 grant select, delete, update (headers, body) on webhook_variants to sekali_keeper@'%';
 grant select, delete,
-      update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder)
-    on webhook_inbox to sekali_keeper@'%';
+      update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder,
+              state_before_replay) on webhook_inbox to sekali_keeper@'%';
 grant select, delete on webhook_row_keys to sekali_keeper@'%';
+grant select, delete on webhook_addresses to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';
 grant select, delete on webhook_unhandled to sekali_keeper@'%';
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.

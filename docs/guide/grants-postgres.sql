@@ -54,7 +54,7 @@ grant select, insert, update, delete on webhook_traffic, webhook_cursors, webhoo
 grant select, insert, update, delete on webhook_reconciliations, webhook_missing, webhook_import_marks, webhook_unhandled
     to sekali_receiver;
 -- Replays: progress can change, but not the filter, author or reason.
-grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver;
+grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at, outcome) on webhook_replays to sekali_receiver;
 -- Access to the console, and the append-only audit log.
 grant select, insert, delete on webhook_tokens, webhook_sessions, webhook_requests to sekali_receiver;
 grant select, insert on webhook_audit to sekali_receiver;
@@ -62,8 +62,8 @@ grant select, insert on webhook_audit to sekali_receiver;
 grant select, insert, delete on webhook_handshakes, webhook_rejected_requests to sekali_receiver;
 -- Events: their state can change, but not their key, position or content.
 grant update (processing_status, status_reason, error_message, attempts, next_attempt_at, processed_at, lease_until,
-              lease_holder, replay_key, bypass_equal, http_status, response, overtaken_at, status_detail, status_detail_at)
-    on webhook_inbox to sekali_receiver;
+              lease_holder, replay_key, bypass_equal, http_status, response, overtaken_at, status_detail, status_detail_at,
+              chosen_effects, state_before_replay) on webhook_inbox to sekali_receiver;
 grant update (seen, last_at, decision) on webhook_variants to sekali_receiver;
 grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, shared_at, updated_at)
     on webhook_entities to sekali_receiver;
@@ -71,7 +71,7 @@ grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at,
 grant select, insert, update on webhook_origins to sekali_receiver;
 grant select, insert, update, delete on webhook_ordered_names to sekali_receiver;
 grant select, insert on webhook_row_owners to sekali_receiver;
-grant select, insert on webhook_row_keys to sekali_receiver;
+grant select, insert on webhook_row_keys, webhook_addresses to sekali_receiver;
 -- The evidence behind the verdict.
 grant select, insert, update, delete on webhook_nodes, webhook_outages, webhook_fitted_effects to sekali_receiver;
 grant select, insert, update on webhook_applications, webhook_first_imports, webhook_incidents to sekali_receiver;
@@ -95,10 +95,10 @@ grant select, insert, delete, update (message) on webhook_attempts to sekali_kee
 grant select, delete on webhook_outbox, webhook_outbox_attempts to sekali_keeper;
 grant update (message) on webhook_outbox_attempts to sekali_keeper;
 grant update (body, topic, error_message, processing_status, status_reason, next_attempt_at) on webhook_outbox to sekali_keeper;
-grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder)
-    on webhook_inbox to sekali_keeper;
+grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder,
+              state_before_replay) on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
-grant select, delete on webhook_row_keys, webhook_missing, webhook_unhandled to sekali_keeper;
+grant select, delete on webhook_row_keys, webhook_addresses, webhook_missing, webhook_unhandled to sekali_keeper;
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (pruned_until) on webhook_reconciliations to sekali_keeper;
 -- Erasing an entity replaces its id everywhere.

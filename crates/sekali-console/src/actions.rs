@@ -1,17 +1,21 @@
 //! The actions of console and API users. Each change commits together with its audit log entry.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use sekali_access::actor::Actor;
 use sekali_access::idempotency::{Finished, IdempotentChange, RequestKey};
 use sekali_db::error::Error;
 use sekali_engine::store::{EventFilter, VariantRow};
 use sekali_repair::corrections::DismissVariant;
+use sekali_repair::replays::check_effect_names;
 use sekali_repair::{actions, refusals};
+use sekali_sources::Source;
 use sekali_sources::outbox::Destination;
 use sekali_status::display::body::{pretty, without_private};
 use sekali_status::display::redact::redact_history;
-use sekali_status::reports::{ColumnChange, EntityHistory, EventHistory, ShowEvent};
+use sekali_status::reports::{
+    ColumnChange, EntityHistory, EventHistory, EventRow, ReplayPreview, ShowEvent,
+};
 use sekali_status::test_delivery::TestDelivery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -128,10 +132,7 @@ impl ConsoleState {
         actor: &Actor,
         entity: &EntityHistory,
     ) -> Result<Vec<ColumnChange>, Problem> {
-        let source = self
-            .sources
-            .get(&entity.source)
-            .ok_or_else(|| Problem::not_found("source", &entity.source))?;
+        let source = self.expect_source(&entity.source)?;
 
         let subject = format!(
             "{} {} of {}",
@@ -150,32 +151,13 @@ impl ConsoleState {
         Ok(sekali_status::reports::changes(&self.store, source, seqs, redact).await?)
     }
 
-    /// Retries the failed parts of one event. With `force`, a finished event is applied again.
-    pub(super) async fn redrive_one(
-        &self,
-        actor: &Actor,
-        seq: i64,
-        force: bool,
-    ) -> Result<(), Problem> {
-        let event = self
-            .store
-            .read(ShowEvent {
-                id: format!("#{seq}"),
-                source: None,
-            })
-            .await?
-            .event;
-
-        if sekali_repair::bulk::is_unusable(&event) {
-            actions::readmit_event(&self.store, actor, &self.sources, seq).await?;
-            return Ok(());
-        }
-
-        if force {
-            actions::replay_event(&self.store, actor, seq, true, actor.note("replayed")).await?;
+    /// Retries the failed parts of one event.
+    pub(super) async fn redrive_one(&self, actor: &Actor, event: &EventRow) -> Result<(), Problem> {
+        if sekali_repair::bulk::is_unusable(event) {
+            actions::readmit_event(&self.store, actor, &self.sources, event.seq).await?;
         } else {
             let note = Some(actor.note("redriven"));
-            actions::retry_events(&self.store, actor, vec![seq], note).await?;
+            actions::retry_events(&self.store, actor, vec![event.seq], note).await?;
         }
         Ok(())
     }
@@ -195,20 +177,42 @@ impl ConsoleState {
     }
 
     /// Stores a variant as a separate event, and returns its sequence number.
+    /// With `effects`, only those run for it.
     pub(super) async fn accept(
         &self,
         actor: &Actor,
         history: &EventHistory,
         variant: i64,
+        effects: Option<Vec<String>>,
     ) -> Result<i64, Problem> {
         let variant = find_variant(history, variant)?;
-        let source = self
-            .sources
-            .get(&history.event.source)
-            .ok_or_else(|| Problem::not_found("source", &history.event.source))?;
+        let event = &history.event;
+        let source = self.expect_source(&event.source)?;
+        let names = effects.as_deref().unwrap_or_default();
+        check_effect_names(&self.sources, Some(&event.source), names)?;
         let accepted =
-            actions::accept_variant(&self.store, actor, source, &history.event, variant).await?;
+            actions::accept_variant(&self.store, actor, source, event, variant, effects).await?;
         Ok(accepted.seq)
+    }
+
+    /// Lists what a variant would run if it were accepted.
+    pub(super) fn preview_variant(
+        &self,
+        history: &EventHistory,
+        variant: i64,
+    ) -> Result<ReplayPreview, Problem> {
+        let source = self.expect_source(&history.event.source)?;
+        Ok(actions::preview_variant(
+            source,
+            find_variant(history, variant)?,
+        )?)
+    }
+
+    /// Returns the source with this id, or fails if it is not configured.
+    pub(super) fn expect_source(&self, id: &str) -> Result<&Arc<Source>, Problem> {
+        self.sources
+            .get(id)
+            .ok_or_else(|| Problem::not_found("source", id))
     }
 
     /// Marks a variant as needing no action.

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use axum::Router;
 use schemars::JsonSchema;
 use sekali_access::{AuditRow, ListAudit};
-use sekali_engine::store::ReplayRow;
+use sekali_engine::store::{ReplayRow, ReplayScope};
 use sekali_repair::actions;
 use sekali_status::health::{Health, Verdict};
 use sekali_status::nodes::Node;
-use sekali_status::reports::replays::ListReplaysAfter;
+use sekali_status::reports::replays::{ListReplaysAfter, fill_outcome};
 use sekali_status::reports::{ListVariants, OpenVariant};
 use sekali_status::test_delivery::TestDelivery;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::input::{EventQuery, rows};
 use super::problem::Problem;
 use super::queries::{DestinationView, Overview, SourceView};
-use super::replays::{ReplayTarget, replay_step};
+use super::replays::{ReplayRequest, replay_step};
 use super::state::ConsoleState;
 
 mod endpoint;
@@ -266,7 +266,10 @@ async fn replays(call: ApiCall<ReplaysQuery>) -> ApiResult<Page<Vec<ReplayRow>>>
     let limit = rows(call.input.limit.or(Some(100)))?;
     let after = call.input.cursor.as_deref().map(parse_cursor).transpose()?;
     let list = ListReplaysAfter::new(after, limit + 1);
-    let found = call.console.store.read(list).await?;
+    let mut found = call.console.store.read(list).await?;
+    for replay in &mut found {
+        fill_outcome(&call.console.store, replay).await?;
+    }
     Ok(Page::first(found, limit, |last| {
         vec![("cursor", format!("{}.{}", last.started_at, last.id))]
     }))
@@ -287,9 +290,12 @@ struct NewReplay {
     why: String,
     /// The destination that gets the events again. If omitted, the events are applied again.
     destination: Option<String>,
-    /// Whether finished events are applied again, too.
+    /// Whether all effects run again for finished events, also those that add, send or call a
+    /// handler.
     #[serde(default)]
     force: bool,
+    /// The names of the only effects to run, for finished events. It needs no `force`.
+    effects: Option<Vec<String>>,
     /// The maximum number of events per second. Default: 200.
     per_second: Option<i64>,
 }
@@ -307,15 +313,30 @@ async fn replay(call: ApiCall<NewReplay>) -> ApiResult<ReplayId> {
         why,
         destination,
         force,
+        effects,
         per_second,
     } = call.input;
-    let actor = call.actor.with_reason(Some(why));
-    let target = ReplayTarget {
-        destination,
-        force,
-        per_second: per_second.unwrap_or(200),
+    let filter = which.filter()?;
+    let scope = match (destination, effects) {
+        (Some(_), Some(_)) => {
+            return Err(Problem::invalid("effects: cannot be used with destination"));
+        }
+        (Some(to), None) => ReplayScope::Destination(to),
+        (None, Some(names)) => ReplayScope::Effects(names),
+        (None, None) if force => ReplayScope::AllEffects,
+        (None, None) => ReplayScope::unforced(&filter),
     };
-    let id = call.console.replay(&actor, &which, target).await?;
+
+    let request = ReplayRequest {
+        filter,
+        scope,
+        may_repeat: true,
+        per_second: per_second.unwrap_or(200),
+        total: call.console.count(&which).await?,
+        end_seq: i64::MAX,
+    };
+    let actor = call.actor.with_reason(Some(why));
+    let id = call.console.replay(&actor, request).await?;
     Ok(ReplayId { id })
 }
 

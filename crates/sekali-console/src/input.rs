@@ -106,7 +106,7 @@ pub(super) struct EventQuery {
     /// Only events of this source.
     pub(super) source: Option<String>,
     /// Only events with one of these results, separated by commas: `done`, `nothing_to_do`, `late`,
-    /// `waiting`, `retrying` or `failed`.
+    /// `dismissed`, `waiting`, `retrying` or `failed`.
     pub(super) result: Option<String>,
     /// Only events with this stored status, such as `dead_letter`.
     /// It leaves out handlers and messages.

@@ -1,9 +1,11 @@
 //! Previews, starts, pauses, resumes and cancels replays.
 
 use sekali_access::actor::Actor;
-use sekali_engine::store::{FindSpan, NextEvents};
+use sekali_engine::store::{ChooseReplayed, EventFilter, FindSpan, NextEvents, ReplayScope};
 use sekali_model::reason::ReplayStatus;
-use sekali_repair::replays::StartReplay;
+use sekali_repair::actions;
+use sekali_repair::replays::{StartReplay, check_effect_names};
+use sekali_status::reports::{EventRow, ReplayPreview};
 
 use super::input::EventQuery;
 use super::problem::Problem;
@@ -14,11 +16,17 @@ const BATCH_LEN: usize = 5_000;
 /// A preview stops counting at this number.
 const MAX_COUNT: usize = 1_000_000;
 
-/// The destination and options of a replay.
-pub(super) struct ReplayTarget {
-    pub(super) destination: Option<String>,
-    pub(super) force: bool,
+/// A replay that a user has asked for.
+pub(super) struct ReplayRequest {
+    pub(super) filter: EventFilter,
+    pub(super) scope: ReplayScope,
+    /// Whether the user has confirmed that effects add, send or call a handler a second time.
+    pub(super) may_repeat: bool,
     pub(super) per_second: i64,
+    /// How many matching events were counted.
+    pub(super) total: usize,
+    /// The sequence number at which that count ended.
+    pub(super) end_seq: i64,
 }
 
 impl ConsoleState {
@@ -49,45 +57,79 @@ impl ConsoleState {
     pub(super) async fn replay(
         &self,
         actor: &Actor,
-        query: &EventQuery,
-        target: ReplayTarget,
-    ) -> Result<String, Problem> {
-        self.replay_below(actor, query, target, i64::MAX).await
-    }
-
-    /// Starts a replay of the events below a sequence number, and returns its id.
-    pub(super) async fn replay_below(
-        &self,
-        actor: &Actor,
-        query: &EventQuery,
-        target: ReplayTarget,
-        end_seq: i64,
+        request: ReplayRequest,
     ) -> Result<String, Problem> {
         let reason = actor
             .why
             .clone()
             .ok_or_else(|| Problem::invalid("why: a replay needs a reason for the audit log"))?;
-        if !(1..=100_000).contains(&target.per_second) {
+        if !(1..=100_000).contains(&request.per_second) {
             return Err(Problem::invalid("per_second: must be between 1 and 100000"));
         }
-        if let Some(id) = &target.destination {
+        if let Some(id) = request.scope.destination() {
             self.expect_destination(id)?;
         }
+        let names = request.scope.effects().unwrap_or_default();
+        check_effect_names(&self.sources, request.filter.source.as_deref(), names)?;
 
-        let filter = query.filter()?;
-        let subject = serde_json::to_string(&filter).unwrap_or_default();
         let change = StartReplay {
-            filter,
+            filter: request.filter,
             payload_filter: None,
-            destination: target.destination,
-            force: target.force,
-            per_second: target.per_second,
+            scope: request.scope,
+            may_repeat: request.may_repeat,
+            end_seq: request.end_seq,
+            total: request.total,
+            per_second: request.per_second,
             started_by: actor.person.name.clone(),
             reason,
         };
+        let subject = change.audit_subject();
         Ok(actor
-            .commit(&self.store, "replay.start", &subject, change.below(end_seq))
+            .commit(&self.store, "replay.start", &subject, change)
             .await?)
+    }
+
+    /// Returns the scope that runs each effect of a source, or of all, by its name.
+    /// Its preview shows what an operator can choose from.
+    pub(super) fn every_effect(&self, source: Option<&str>) -> ReplayScope {
+        let names = self
+            .sources
+            .iter()
+            .filter(|known| source.is_none_or(|id| id == &*known.id))
+            .flat_map(|source| source.replayable_names(None));
+        ReplayScope::Effects(names.map(str::to_owned).collect())
+    }
+
+    /// Lists what a replay of one event would run.
+    pub(super) async fn preview_one(
+        &self,
+        event: &EventRow,
+        scope: ReplayScope,
+    ) -> Result<ReplayPreview, Problem> {
+        Ok(ReplayPreview::of_events(&self.store, &self.choice_of(event, scope)).await?)
+    }
+
+    /// Applies one event again.
+    pub(super) async fn replay_one(
+        &self,
+        actor: &Actor,
+        event: &EventRow,
+        scope: ReplayScope,
+    ) -> Result<(), Problem> {
+        let names = scope.effects().unwrap_or_default();
+        check_effect_names(&self.sources, Some(&event.source), names)?;
+        actions::replay_event(&self.store, actor, self.choice_of(event, scope)).await?;
+        Ok(())
+    }
+
+    fn choice_of(&self, event: &EventRow, scope: ReplayScope) -> ChooseReplayed {
+        ChooseReplayed {
+            seqs: vec![event.seq],
+            filter: None,
+            scope,
+            may_repeat: true,
+            sources: self.sources.clone(),
+        }
     }
 }
 

@@ -7,8 +7,8 @@
 use sekali_access::actor::Actor;
 use sekali_repair::bulk;
 use sekali_repair::bulk::BulkSelection;
-use sekali_repair::retry::FindRetryable;
-use sekali_status::reports::{ReadClock, RetryBounds, RetryReceipt, Retryable};
+use sekali_repair::retry::{FindRetryable, RetryReceipt};
+use sekali_status::reports::{ReadClock, RetryBounds, Retryable};
 use serde::{Deserialize, Serialize};
 
 use super::input::EventQuery;

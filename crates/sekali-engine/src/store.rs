@@ -59,6 +59,7 @@ mod readiness;
 mod redrive;
 mod rejected;
 mod renamed;
+mod replayed;
 pub mod replays;
 pub mod results;
 pub mod row_keys;
@@ -111,13 +112,19 @@ pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptSta
 pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};
 pub use readiness::{PendingSources, Ping};
 pub use redrive::{
-    ChooseReplayed, FindRedrivable, IS_OVERTAKEN, Redrive, StoredState, WithoutOvertaken,
-    operator_attempt, read_state,
+    FindRedrivable, IS_OVERTAKEN, Redrive, StoredState, WithoutOvertaken, operator_attempt,
+    read_state,
 };
 pub use rejected::KeepRejected;
 pub use renamed::check_renamed;
-pub use replays::{ChangeReplay, ListReplays, ReplayRow};
-pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
+pub(crate) use replayed::RunningReplay;
+pub use replays::{
+    BulkOutcome, ChangeReplay, ChooseReplayed, ListReplays, ReadOutcome, ReadReplayOutcome,
+    ReplayRow, ReplayScope,
+};
+pub(crate) use replays::{
+    ListEndingReplays, ReplayProgress, StoreOutcome, advance_replay, count_replayed, deliver_again,
+};
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
 pub use sekali_order::{EntityState, EventSummary, PastAttempt};
 pub(crate) use settle::{

@@ -14,6 +14,7 @@ use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
 use crate::private::Private;
 use crate::reason::{Detail, Outcome, Reason, Status};
+use crate::replayed::StateBeforeReplay;
 
 pub use crate::answers::{AnswerText, Answers, StoredAnswer};
 pub(crate) use crate::fingerprint::Fingerprinter;
@@ -344,6 +345,10 @@ pub struct ClaimedEvent {
     pub bypasses_equal_version: bool,
     /// Which effects it may run.
     pub allowed_effects: AllowedEffects,
+    /// The names of the only effects to run, if an operator chose some.
+    pub chosen_effects: Option<Vec<String>>,
+    /// Its earlier state, if it was finished before a replay queued it.
+    pub before_replay: Option<Arc<StateBeforeReplay>>,
     /// The form of its `Idempotency-Key`, if it is forwarded.
     pub key_form: IdempotencyKeyForm,
     /// The token of its own lease, or `None` if the lease is on its chunk.
@@ -398,6 +403,8 @@ impl ClaimedEvent {
             waited_for: None,
             bypasses_equal_version: false,
             allowed_effects: event.allowed_effects,
+            chosen_effects: None,
+            before_replay: None,
             key_form: event.key_form,
             token: token.map(str::to_owned),
             traceparent: event.traceparent.clone(),
@@ -411,6 +418,22 @@ impl ClaimedEvent {
             early_refusal: None,
             has_damaged_answer: false,
         }
+    }
+
+    /// Returns whether an effect may run, because an operator chose it or made no choice.
+    pub fn is_chosen(&self, effect: &str) -> bool {
+        let chosen = self.chosen_effects.as_ref();
+        chosen.is_none_or(|names| names.iter().any(|name| name == effect))
+    }
+
+    /// Returns whether a replay runs an effect as if the event had never been applied.
+    ///
+    /// That is so if the operator named the effect, or if it has not run for the event. Otherwise
+    /// an ordered effect finds the event applied, and leaves its rows as they are.
+    pub fn runs_afresh(&self, effect: &str) -> bool {
+        self.before_replay.as_ref().is_some_and(|before| {
+            self.chosen_effects.is_some() || before.lacked_effects.iter().any(|name| name == effect)
+        })
     }
 
     /// Returns the event id as effects read it.

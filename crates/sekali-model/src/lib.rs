@@ -24,6 +24,7 @@ pub mod pattern;
 pub mod placed;
 pub mod private;
 pub mod reason;
+pub mod replayed;
 pub mod request_error;
 pub mod retry;
 pub mod retry_after;

@@ -50,6 +50,8 @@ pub struct Settled<'a> {
     pub reason: Option<Reason>,
     /// What went wrong.
     pub message: Option<&'a str>,
+    /// Whether the attempt replayed a finished event, which keeps its state if that fails.
+    pub is_replay: bool,
     /// From when it happened to when it was processed, in seconds.
     pub since_occurred_seconds: Option<f64>,
     /// Whether another event has the same version and different content.

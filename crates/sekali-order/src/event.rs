@@ -133,6 +133,8 @@ pub struct Plan<'s> {
     /// Whether an import has found that the plan's rows already have its values.
     /// The event then becomes their origin without writing them.
     pub is_found_right: bool,
+    /// Whether a replay runs the effect as if the event had never been applied.
+    pub runs_afresh: bool,
 }
 
 /// The part of a plan that depends on the effect's kind.

@@ -79,6 +79,8 @@ pub struct OrderedTable {
     pub columns: Vec<String>,
     /// Whether handlers, statements or transitions may write the table.
     pub has_opaque_writes: bool,
+    /// Whether a transition keeps its state in a column of the table.
+    pub has_transitions: bool,
     /// Whether the effects name rows by different keys, such as `id` and `email`. Two keys may then
     /// mean the same row, so the entity's own origins keep ordering its events across those keys.
     pub has_several_keys: bool,

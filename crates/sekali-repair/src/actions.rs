@@ -10,14 +10,16 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::admit::identify::restore;
 use sekali_engine::admit::readmit::{ReadmissionResult, Readmit};
-use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
+use sekali_engine::store::replays::ReplayNamed;
+use sekali_engine::store::{ChangeReplay, ChooseReplayed, ReadOutcome, ReplayScope, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
-use sekali_sources::{Source, Sources};
+use sekali_sources::app::FORWARD;
+use sekali_sources::{Effect, Source, Sources};
 use sekali_status::findings::unhandled::DismissUnhandled;
 use sekali_status::health::{DismissalRule, Health, HealthSettings, ProblemKind};
 use sekali_status::outages::SettleLost;
-use sekali_status::reports::EventRow;
+use sekali_status::reports::{EffectCount, EventRow, ReadClock, ReplayPreview};
 use sekali_status::watch::event_types::DismissCauses;
 use sekali_status::watch::fields::DismissFields;
 
@@ -40,28 +42,36 @@ pub async fn retry_events(
         .await
 }
 
-/// Applies one event again, and adds the note to its history. A finished event needs `force`.
+/// Applies one event again, and returns the query for the outcome.
 pub async fn replay_event(
     store: &Store,
     actor: &Actor,
-    seq: i64,
-    force: bool,
-    note: String,
-) -> Result<()> {
-    let action = if force {
-        "event.replay"
-    } else {
-        "event.redrive"
+    choose: ChooseReplayed,
+) -> Result<ReadOutcome> {
+    let action = match choose.scope {
+        ReplayScope::Failed => "event.redrive",
+        _ => "event.replay",
     };
-    let change = Redrive {
-        seqs: vec![seq],
-        force,
-        note: Some(note),
+    let numbers = Vec::from_iter(choose.seqs.iter().map(|seq| format!("#{seq}")));
+    let mut subject = numbers.join(", ");
+    if let Some(names) = choose.scope.effects() {
+        subject += &format!(" ({})", names.join(", "));
+    }
+
+    let label = format!("replay {:08x}", fastrand::u32(..));
+    let change = ReplayNamed {
+        choose,
+        note: actor.note(&label),
     };
-    actor
-        .commit(store, action, &format!("#{seq}"), change)
-        .await?;
-    Ok(())
+    let since_ms = store.read(ReadClock).await?;
+    let count = actor.commit(store, action, &subject, change).await?;
+    Ok(ReadOutcome {
+        label,
+        is_of_messages: false,
+        since_ms,
+        until_ms: store.read(ReadClock).await?,
+        count: count as i64,
+    })
 }
 
 /// Reads an unusable event again under the current configuration, and queues it.
@@ -101,13 +111,41 @@ pub struct AcceptedVariant {
     pub event_id: String,
 }
 
-/// Stores a variant of an event as a separate event.
+/// Lists what a variant of an event would run if it were accepted.
+///
+/// An effect that adds, sends or calls a handler counts as a repeat, whatever has become of the
+/// original so far. The original may still be queued, or be retried later.
+pub fn preview_variant(source: &Arc<Source>, variant: &VariantRow) -> Result<ReplayPreview> {
+    let event_type = restore(source, variant, &Clock::System)?.event.event_type;
+    let mut preview = ReplayPreview {
+        replayed: 1,
+        ..ReplayPreview::default()
+    };
+    for name in source.replayable_names(Some(&event_type)) {
+        if preview.effects.iter().any(|known| known.name == name) {
+            continue;
+        }
+        let mut namesakes = source.effects.iter().filter(|effect| effect.name() == name);
+        let needs_confirmation = name == FORWARD || namesakes.any(Effect::needs_confirmation);
+        preview.effects.push(EffectCount {
+            name: name.to_owned(),
+            needs_confirmation,
+            events: 1,
+            lacking: 1,
+            repeats: usize::from(needs_confirmation),
+        });
+    }
+    Ok(preview)
+}
+
+/// Stores a variant of an event as a separate event. With `effects`, only those run for it.
 pub async fn accept_variant(
     store: &Store,
     actor: &Actor,
     source: &Arc<Source>,
     event: &EventRow,
     variant: &VariantRow,
+    effects: Option<Vec<String>>,
 ) -> Result<AcceptedVariant> {
     let delivery = restore(source, variant, &Clock::System)?;
     let event_id = delivery.event.event_id.clone();
@@ -115,6 +153,8 @@ pub async fn accept_variant(
     let change = AcceptVariant {
         id: variant.id,
         event: Box::new(delivery),
+        effects,
+        note: actor.note("variant accepted"),
     };
     let seq = actor
         .commit(store, "variant.accept", &subject, change)

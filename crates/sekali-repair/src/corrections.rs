@@ -9,6 +9,7 @@ use sekali_engine::store::outbox::wake;
 use sekali_engine::store::{discard_reconciled, operator_attempt, read_state, row_keys};
 use sekali_model::event::{Delivery, EntityKey};
 use sekali_model::reason::{Reason, Status};
+use serde_json::json;
 
 use crate::messages::{ChangeMessages, MessageAction};
 
@@ -23,7 +24,7 @@ pub struct Erase {
 }
 
 const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased', status_reason = 'erased_by_operator', \
-    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_holder = null \
+    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_holder = null, state_before_replay = null \
     where seq = ? and processing_status <> 'processing'";
 
 /// Also discards a message that is being sent.
@@ -117,7 +118,7 @@ pub(crate) async fn overwrite_deleted(conn: &mut Conn<'_>) -> Result<()> {
 /// that waits for the provider's API, because that wait never ends if a tenant has withdrawn its
 /// access.
 ///
-/// The event keeps its body and its error, and a forced replay still applies it.
+/// The event keeps its body and its error, and a forced replay that names it still applies it.
 #[derive(Clone, Debug)]
 pub struct DismissEvent {
     /// The event's sequence number.
@@ -235,6 +236,10 @@ pub struct AcceptVariant {
     pub id: i64,
     /// The variant as an event, identified again from its stored body and headers.
     pub event: Box<sekali_model::event::Delivery>,
+    /// The names of the only effects to run, if the operator chose some.
+    pub effects: Option<Vec<String>>,
+    /// Who accepted it and why, for its history.
+    pub note: String,
 }
 
 const ACCEPT: &str = "update webhook_variants set decision = 'accepted' where id = ? and coalesce(decision, 'reconciled') = 'reconciled' and body is not null";
@@ -272,7 +277,7 @@ const FIRST_CONTEXT: &str = "select p.context from webhook_variants v join webho
 
 const FIRST_TENANT: &str = "select i.scope from webhook_variants v join webhook_inbox i on i.seq = v.inbox_seq where v.id = ?";
 
-const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
+const BYPASS: &str = "update webhook_inbox set bypass_equal = 1, chosen_effects = ? where seq = ?";
 
 impl Transaction for AcceptVariant {
     /// The new event's sequence number.
@@ -344,18 +349,12 @@ impl Transaction for AcceptVariant {
                 name,
             })?;
 
-        conn.execute(BYPASS, &[seq.into()]).await.step(Self::STEP)?;
+        let effects = self.effects.as_ref().map(|names| json!(names).to_string());
+        let values = [effects.as_deref().into(), seq.into()];
+        conn.execute(BYPASS, &values).await.step(Self::STEP)?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
-        insert_attempts(
-            conn,
-            &[operator_attempt(
-                seq,
-                now_ms,
-                Status::Received,
-                Reason::VariantAccepted,
-            )],
-        )
-        .await?;
+        let attempt = operator_attempt(seq, now_ms, Status::Received, Reason::VariantAccepted);
+        insert_attempts(conn, &[attempt.with_note(&self.note)]).await?;
         Ok(seq)
     }
 }

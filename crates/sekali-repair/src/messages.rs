@@ -168,13 +168,12 @@ impl RetryMessages {
                 seqs,
                 act: MessageAction::Redrive,
             },
-            note: storable(note),
+            note: note.to_owned(),
         }
     }
 }
 
-/// The note's text is stored in `message`, because an erasure clears that column, even if an old
-/// node runs it.
+/// The note's text is stored in `message`, because an erasure clears that column.
 static RETRY_NOTES: Insert = Insert::new(
     "webhook_outbox_attempts",
     &[
@@ -197,23 +196,31 @@ impl Transaction for RetryMessages {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let seqs = self.redrive.change(conn).await?;
-        let now_ms = conn.now_ms().await.step(Self::STEP)?;
-        let mut rows = ValueRows::with_capacity(8, seqs.len());
-        for seq in &seqs {
-            rows.push([
-                Value::Int(*seq),
-                Value::Text("retry_note"),
-                Value::Int(0),
-                now_ms.into(),
-                Value::Int(0),
-                Value::Text(Status::Received.code()),
-                Value::Text(Reason::Redriven.code()),
-                Value::Text(&self.note),
-            ]);
-        }
-        conn.change(BulkWrite::insert(&RETRY_NOTES, rows))
-            .await
-            .step(Self::STEP)?;
+        note_retries(conn, &seqs, &self.note).await?;
         Ok(seqs.len())
     }
+}
+
+/// Records a note among the attempts of each of these messages.
+pub(crate) async fn note_retries(conn: &mut Conn<'_>, seqs: &[i64], note: &str) -> Result<()> {
+    const STEP: &str = RetryMessages::STEP;
+    let now_ms = conn.now_ms().await.step(STEP)?;
+    let note = storable(note);
+    let mut rows = ValueRows::with_capacity(8, seqs.len());
+    for seq in seqs {
+        rows.push([
+            Value::Int(*seq),
+            Value::Text("retry_note"),
+            Value::Int(0),
+            now_ms.into(),
+            Value::Int(0),
+            Value::Text(Status::Received.code()),
+            Value::Text(Reason::Redriven.code()),
+            Value::Text(&note),
+        ]);
+    }
+    conn.change(BulkWrite::insert(&RETRY_NOTES, rows))
+        .await
+        .step(STEP)
+        .map(drop)
 }

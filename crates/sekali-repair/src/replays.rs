@@ -1,8 +1,12 @@
 //! Starts replays. The engine's workers run them.
 
-use sekali_db::error::{Result, StepContext as _};
+use std::collections::BTreeSet;
+
+use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::{EventFilter, FindSpan};
+use sekali_engine::store::{EventFilter, FindSpan, ReplayScope};
+use sekali_model::text::shell_word;
+use sekali_sources::Sources;
 
 /// Starts a replay.
 #[derive(Clone, Debug)]
@@ -11,10 +15,14 @@ pub struct StartReplay {
     pub filter: EventFilter,
     /// A jq filter that their bodies must match.
     pub payload_filter: Option<String>,
-    /// The destination to deliver them to. If absent, the events are applied again.
-    pub destination: Option<String>,
-    /// Whether events that are finished are applied again, too.
-    pub force: bool,
+    /// What runs for them.
+    pub scope: ReplayScope,
+    /// Whether the operator has confirmed that effects add, send or call a handler a second time.
+    pub may_repeat: bool,
+    /// The sequence number at which the preview ended. Events that came after it are left out.
+    pub end_seq: i64,
+    /// How many matching events the preview has counted.
+    pub total: usize,
     /// Maximum number of events per second.
     pub per_second: i64,
     /// Who started the replay.
@@ -23,8 +31,31 @@ pub struct StartReplay {
     pub reason: String,
 }
 
-const START: &str = "insert into webhook_replays (id, started_by, reason, filter, payload_filter, destination, forced, \
-    per_second, status, next_seq, end_seq, started_at, due_at) values (?, ?, ?, ?, ?, ?, ?, ?, 'running', ?, ?, ?, ?)";
+impl StartReplay {
+    /// Describes the replay for the audit log.
+    pub fn audit_subject(&self) -> String {
+        let mut subject = serde_json::json!(self.filter);
+        subject["destination"] = self.scope.destination().into();
+        subject["force"] = self.is_forced().into();
+        if let Some(names) = self.scope.effects() {
+            subject["effects"] = names.into();
+        }
+        // The jq filter itself may hold private values.
+        subject["filtered_by_body"] = self.payload_filter.is_some().into();
+        subject.to_string()
+    }
+
+    fn is_forced(&self) -> bool {
+        matches!(
+            self.scope,
+            ReplayScope::AllEffects | ReplayScope::Effects(_)
+        )
+    }
+}
+
+const START: &str = "insert into webhook_replays (id, started_by, reason, filter, payload_filter, destination, forced, effects, \
+    may_repeat, total, per_second, status, next_seq, end_seq, started_at, due_at) \
+    values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, 'running', ?, ?, ?, ?)";
 
 impl Transaction for StartReplay {
     /// The replay's id.
@@ -32,32 +63,6 @@ impl Transaction for StartReplay {
     const STEP: &'static str = "start a replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.start(conn, i64::MAX).await
-    }
-}
-
-/// Starts a replay that leaves out later events. See [`StartReplay::below`].
-#[derive(Clone, Debug)]
-pub struct StartReplayBelow(StartReplay, i64);
-
-impl Transaction for StartReplayBelow {
-    /// The replay's id.
-    type Output = String;
-    const STEP: &'static str = StartReplay::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.0.start(conn, self.1).await
-    }
-}
-
-impl StartReplay {
-    /// Limits the replay to the events below a sequence number, such as those that a preview
-    /// counted.
-    pub fn below(self, end_seq: i64) -> StartReplayBelow {
-        StartReplayBelow(self, end_seq)
-    }
-
-    async fn start(&self, conn: &mut Conn<'_>, end_seq: i64) -> Result<String> {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let filter = self.filter.clone();
@@ -65,21 +70,44 @@ impl StartReplay {
 
         let id = format!("{:08x}", fastrand::u32(..));
         let filter = serde_json::json!(self.filter).to_string();
+        let effects = self.scope.effects();
+        let effects = effects.map(|names| serde_json::json!(names).to_string());
         let values = [
             Value::Text(&id),
             Value::Text(&self.started_by),
             Value::Text(&self.reason),
             Value::Text(&filter),
             self.payload_filter.as_deref().into(),
-            self.destination.as_deref().into(),
-            i64::from(self.force).into(),
+            self.scope.destination().into(),
+            i64::from(self.is_forced()).into(),
+            effects.as_deref().into(),
+            i64::from(self.may_repeat).into(),
+            i64::try_from(self.total).unwrap_or(i64::MAX).into(),
             self.per_second.into(),
             begin.into(),
-            end.min(end_seq).into(),
+            end.min(self.end_seq).into(),
             now_ms.into(),
             now_ms.into(),
         ];
         conn.execute(START, &values).await.step(Self::STEP)?;
         Ok(id)
     }
+}
+
+/// Fails unless each name is that of an effect or a forward, in the one source or in any.
+pub fn check_effect_names(sources: &Sources, source: Option<&str>, names: &[String]) -> Result<()> {
+    let known: BTreeSet<&str> = sources
+        .iter()
+        .filter(|known| source.is_none_or(|id| id == &*known.id))
+        .flat_map(|source| source.replayable_names(None))
+        .collect();
+    let Some(unknown) = names.iter().find(|name| !known.contains(name.as_str())) else {
+        return Ok(());
+    };
+
+    let known = Vec::from_iter(known.into_iter().map(shell_word)).join(", ");
+    Err(Error::NotFound {
+        what: "effect",
+        name: format!("{unknown}; the effects are: {known}"),
+    })
 }

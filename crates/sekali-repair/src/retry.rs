@@ -8,12 +8,13 @@ use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction};
 use sekali_engine::store::attempts::insert_attempts;
-use sekali_engine::store::{FindRedrivable, Redrive, operator_attempt};
+use sekali_engine::store::{FindRedrivable, ReadOutcome, Redrive, operator_attempt};
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::shell_word;
 use sekali_status::is_replaced;
+use serde::{Deserialize, Serialize};
 
-use crate::messages::{ChangeMessages, MessageAction, can_change};
+use crate::messages::{ChangeMessages, MessageAction, can_change, note_retries};
 
 /// Retries the failed parts of events.
 /// Skips the events that have none, and fails if that leaves nothing.
@@ -23,6 +24,54 @@ pub struct RetryEvents {
     pub seqs: Vec<i64>,
     /// Who asked for this and why, for each event's history.
     pub note: Option<String>,
+}
+
+/// Identifies a retry in the console, so that its outcome can be read.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RetryReceipt {
+    /// A random id.
+    pub id: u32,
+    /// The destination whose messages were retried. If absent, events were.
+    pub destination: Option<String>,
+    /// When queueing began, in milliseconds UTC on the database's clock.
+    pub since: i64,
+    /// When queueing ended, in milliseconds UTC on the database's clock.
+    pub until: i64,
+    /// How many were queued.
+    pub count: u32,
+    /// How many overtaken events were skipped.
+    #[serde(default)]
+    pub overtaken: usize,
+}
+
+impl RetryReceipt {
+    /// Creates the receipt for a retry that begins now.
+    pub fn new(destination: Option<String>, now_ms: i64) -> Self {
+        Self {
+            id: fastrand::u32(..),
+            destination,
+            since: now_ms,
+            until: now_ms,
+            count: 0,
+            overtaken: 0,
+        }
+    }
+
+    /// Returns the text with which the note of each retried event or message must start.
+    pub fn label(&self) -> String {
+        format!("retry {:08x}", self.id)
+    }
+
+    /// Returns the query for the retry's outcome.
+    pub fn outcome(&self) -> ReadOutcome {
+        ReadOutcome {
+            label: self.label(),
+            is_of_messages: self.destination.is_some(),
+            since_ms: self.since,
+            until_ms: self.until,
+            count: self.count.into(),
+        }
+    }
 }
 
 /// A message that is not delivered yet.
@@ -74,7 +123,7 @@ impl Transaction for RetryEvents {
     const STEP: &'static str = "retry events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
-        let redrivable = FindRedrivable::new(&self.seqs, false).run(conn).await?;
+        let redrivable = FindRedrivable(self.seqs.clone()).run(conn).await?;
         let unsent = unsent(conn, &self.seqs).await?;
         let failed = || unsent.iter().filter(|message| message.can_retry);
         if redrivable.is_empty() && failed().next().is_none() {
@@ -91,6 +140,9 @@ impl Transaction for RetryEvents {
             act: MessageAction::Redrive,
         };
         let changed = messages.change(conn).await?;
+        if let Some(note) = &self.note {
+            note_retries(conn, &changed, note).await?;
+        }
 
         let only_in_messages: BTreeSet<i64> = failed()
             .filter(|message| changed.contains(&message.seq))
@@ -106,7 +158,6 @@ impl RetryEvents {
     async fn redrive(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<usize> {
         let redrive = Redrive {
             seqs: seqs.to_vec(),
-            force: false,
             note: self.note.clone(),
         };
         redrive.run(conn).await
@@ -120,7 +171,7 @@ impl RetryEvents {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let note = self.note.as_deref().unwrap_or(Reason::Redriven.sentence());
         let attempt = |seq: &i64| {
-            operator_attempt(*seq, now_ms, Status::Received, Reason::Redriven).with_note(note)
+            operator_attempt(*seq, now_ms, Status::Processed, Reason::Redriven).with_note(note)
         };
         insert_attempts(conn, &Vec::from_iter(seqs.iter().map(attempt))).await
     }
@@ -164,7 +215,7 @@ impl Transaction for FindRetryable {
         if self.0.is_empty() {
             return Ok(Vec::new());
         }
-        let mut seqs = BTreeSet::from_iter(FindRedrivable::new(&self.0, false).run(conn).await?);
+        let mut seqs = BTreeSet::from_iter(FindRedrivable(self.0.clone()).run(conn).await?);
         let unsent = unsent(conn, &self.0).await?;
         let failed = unsent.iter().filter(|message| message.can_retry);
         seqs.extend(failed.map(|message| message.event_seq));

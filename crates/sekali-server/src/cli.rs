@@ -27,6 +27,7 @@ mod backup;
 mod capture;
 mod check;
 mod completions;
+mod confirm;
 mod destinations;
 mod doctor;
 mod entities;

@@ -378,6 +378,12 @@ impl Effect {
         self.facts().is_safe_to_repeat
     }
 
+    /// Returns whether the effect adds, sends or calls a handler, so that a replay must not run it
+    /// again unasked. A transition with statements counts, since its states may form a cycle.
+    pub fn needs_confirmation(&self) -> bool {
+        !self.is_safe_to_repeat() || self.all_statements().next().is_some()
+    }
+
     /// Returns whether the effect may change a row of `other` without naming it by the same key.
     pub fn may_reach_unnamed(&self, other: &RowKey) -> bool {
         self.act.description().may_reach_unnamed(other)

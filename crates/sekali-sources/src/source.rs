@@ -778,4 +778,17 @@ impl Source {
             .iter()
             .filter(move |effect| effect.matches(event_type))
     }
+
+    /// Lists the names by which a replay chooses what runs: those of the effects, and
+    /// [`FORWARD`]. With an event type, it leaves out the effects that do not match it.
+    pub fn replayable_names<'a>(
+        &'a self,
+        event_type: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a str> {
+        let effects = self.effects.iter();
+        effects
+            .filter(move |effect| event_type.is_none_or(|name| effect.matches(name)))
+            .map(Effect::name)
+            .chain(self.forward.iter().map(|_| FORWARD))
+    }
 }

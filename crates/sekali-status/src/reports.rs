@@ -19,7 +19,6 @@ mod latency;
 pub mod messages;
 mod missing;
 mod null_columns;
-mod outcome;
 mod rejected;
 mod replay_preview;
 pub mod replays;
@@ -49,9 +48,8 @@ pub(crate) use history::{ReadOrigins, events_by_seq};
 pub use latency::{AnswerLatency, ReadLatency};
 pub use missing::{Completeness, NO_WEBHOOK_YET, read_completeness};
 pub use null_columns::{event_warnings, null_columns};
-pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
 pub use rejected::{FindRejected, ListRejected, RejectedRow};
-pub use replay_preview::ReplayPreview;
+pub use replay_preview::{EffectCount, ReplayPreview};
 pub use results::{EventResult, ResultKind};
 
 pub use environments::GetsLiveEvents;

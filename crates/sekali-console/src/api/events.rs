@@ -1,7 +1,8 @@
 //! The API endpoints that list, show and retry events, and accept or dismiss their variants.
 
 use schemars::JsonSchema;
-use sekali_repair::bulk::overtaken_note;
+use sekali_engine::store::ReplayScope;
+use sekali_repair::bulk::{is_unusable, overtaken_note};
 use sekali_status::reports::{EventHistory, EventRow};
 use serde::{Deserialize, Serialize};
 
@@ -172,9 +173,12 @@ struct RedriveOne {
     id: String,
     /// The source, if the id is ambiguous.
     source: Option<String>,
-    /// Whether to apply the event again even if it is finished.
+    /// Whether to run all effects again even if the event is finished, also those that add, send or
+    /// call a handler.
     #[serde(default)]
     force: bool,
+    /// The names of the only effects to run again for a finished event. It needs no `force`.
+    effects: Option<Vec<String>>,
     /// The reason, for the audit log.
     why: Option<String>,
 }
@@ -186,9 +190,16 @@ async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
         .event_history(&input.id, input.source.as_deref())
         .await?;
     let actor = call.actor.with_reason(input.why);
-    console
-        .redrive_one(&actor, history.event.seq, input.force)
-        .await?;
+    let event = &history.event;
+    if let Some(names) = input.effects {
+        let scope = ReplayScope::Effects(names);
+        console.replay_one(&actor, event, scope).await?;
+    } else if input.force && !is_unusable(event) {
+        let scope = ReplayScope::AllEffects;
+        console.replay_one(&actor, event, scope).await?;
+    } else {
+        console.redrive_one(&actor, event).await?;
+    }
     Ok(Changed { count: 1 })
 }
 
@@ -222,6 +233,9 @@ struct VariantAction {
     id: String,
     /// The number of the variant.
     variant: String,
+    /// The names of the only effects that run for an accepted variant. If omitted, all run, also
+    /// those that add, send or call a handler.
+    effects: Option<Vec<String>>,
     /// The source, if the id is ambiguous.
     source: Option<String>,
     /// The reason, for the audit log.
@@ -246,7 +260,10 @@ impl VariantAction {
 async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
     let (history, variant) = call.input.event_history(&call.console).await?;
     let actor = call.actor.with_reason(call.input.why);
-    call.console.accept(&actor, &history, variant).await?;
+    let effects = call.input.effects;
+    call.console
+        .accept(&actor, &history, variant, effects)
+        .await?;
     Ok(Changed { count: 1 })
 }
 

@@ -19,7 +19,8 @@ pub(super) fn form_key(visitor: &Visitor) -> Markup {
 pub(super) fn why(id: &str, is_required: bool) -> Markup {
     html! {
         label for=(id) { "Reason" }
-        input id=(id) name="why" maxlength="500" required[is_required];
+        input id=(id) name="why" maxlength="500" required[is_required]
+            pattern=[is_required.then_some(r".*\S.*")] title="Why you do this, for the audit log";
     }
 }
 

@@ -7,35 +7,33 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_engine::apply::side_paths::stored::TargetKey;
-use sekali_engine::store::VariantRow;
+use sekali_engine::store::ReplayScope;
 use sekali_model::event::CustomerKey;
 use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
 use sekali_model::text::or_dash;
-use sekali_sources::Payment;
+use sekali_sources::{NOTICE_TYPE, Payment};
 use sekali_status::display::affected_rows::{AffectedRows, affected_rows};
-use sekali_status::display::body;
 use sekali_status::display::format::signature;
-use sekali_status::reports::{EventHistory, EventRow, ResultKind};
+use sekali_status::reports::{EventHistory, EventRow, ReplayPreview, ResultKind};
 
 use super::components::{
     at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, url,
     why,
 };
+use super::effect_choice::{chosen_effects, confirm_repeats, effect_fields};
 use super::event_rows::result_badge;
-use super::handler::{PageResult, query, render_page, submit_and_redirect};
+use super::handler::{PageError, PageResult, SubmittedForm, query, render_page, submit_or_ask};
 use crate::auth::Visitor;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
 mod folding;
 mod timeline;
+mod variants;
 
 use folding::foldable;
 use timeline::{micros, timeline};
-
-/// The most differences that are shown between two bodies.
-const MAX_DIFFERENCES: usize = 200;
 
 /// Redrives, replays or dismisses an event, or accepts or dismisses one of its variants.
 pub(super) async fn act(
@@ -43,24 +41,40 @@ pub(super) async fn act(
     Path((seq, act)): Path<(i64, String)>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&console, request, async |form| {
+    submit_or_ask(&console, request, async |form| {
         let actor = form.actor();
         let variant = form.get("variant").and_then(|number| number.parse().ok());
         let history = console.event_history(&format!("#{seq}"), None).await?;
         match (act.as_str(), variant) {
-            ("redrive", _) => console.redrive_one(&actor, seq, false).await?,
-            ("replay", _) => console.redrive_one(&actor, seq, true).await?,
+            ("redrive", _) => console.redrive_one(&actor, &history.event).await?,
+            ("replay", _) => replay(&console, form, &history.event).await?,
             ("accept", Some(variant)) => {
-                let accepted = console.accept(&actor, &history, variant).await?;
+                let accepted = variants::accept(&console, form, &history, variant).await?;
                 return Ok(format!("/events/{accepted}"));
             }
             ("dismiss", None) => console.dismiss_event(&actor, seq).await?,
             ("dismiss", Some(variant)) => console.dismiss(&actor, &history, variant).await?,
-            _ => return Err(Problem::not_found("action", &act)),
+            _ => return Err(Problem::not_found("action", &act).into()),
         }
         Ok(format!("/events/{seq}"))
     })
     .await
+}
+
+async fn replay(
+    console: &ConsoleState,
+    form: &SubmittedForm,
+    event: &EventRow,
+) -> Result<(), PageError> {
+    // A notice has no effects. Its replay fetches its object again.
+    let scope = if event.event_type == NOTICE_TYPE {
+        ReplayScope::AllEffects
+    } else {
+        ReplayScope::Effects(chosen_effects(form)?)
+    };
+    let preview = console.preview_one(event, scope.clone()).await?;
+    confirm_repeats(form, &preview, &format!("/events/{}", event.seq))?;
+    Ok(console.replay_one(&form.actor(), event, scope).await?)
 }
 
 pub(super) async fn show(
@@ -99,6 +113,12 @@ async fn render_event(
     // Each refresh of a page that was asked for with its body would add to the audit log.
     let refresh_seconds = (event.result.kind.is_pending() && !is_open).then_some(2);
     let form = RetryForm::of(visitor, event);
+    let mut replay = html! {};
+    if let Some(RetryForm::Replay) = form {
+        let scope = console.every_effect(Some(&event.source));
+        replay = replay_form(visitor, event, &console.preview_one(event, scope).await?);
+    }
+
     Ok(html! {
         div #outcome data-refresh=[refresh_seconds] {
             h1 { @if !event.event_type.is_empty() { (name(&event.event_type)) " " } span.about { (name(&event.event_id)) } }
@@ -108,14 +128,14 @@ async fn render_event(
             (rows_table(&rows))
         }
         section #body .card { (body_section(console, &history, is_open)) }
-        div #variants { (variants(console, visitor, &history, is_open)) }
+        div #variants { (variants::list(console, visitor, &history, is_open)) }
         div #event-history data-refresh=[refresh_seconds] {
             div.columns {
                 section.card { h2 { "Timeline" } (timeline(&history)) }
                 section.card { h2 { "Details" } (details(&history, customer.as_ref(), &payment)) }
             }
             (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&history)))
-            @if let Some(RetryForm::Replay) = form { div #retry .actions { (replay_form(visitor, event)) } }
+            (replay)
             section.card { h2 { "As stored" } (stored_codes(event)) }
         }
     })
@@ -236,70 +256,6 @@ fn body_link(history: &EventHistory, label: &str, anchor: &str) -> Markup {
     }
 }
 
-/// Lists the event's variants, and how each differs from the event.
-fn variants(
-    console: &ConsoleState,
-    visitor: &Visitor,
-    history: &EventHistory,
-    is_open: bool,
-) -> Markup {
-    let differences = |variant: &VariantRow| {
-        let (Some(original), Some(other)) = (&history.body, &variant.body) else {
-            return Vec::new();
-        };
-
-        // Comparing large bodies is slow, and must not block deliveries on this thread.
-        tokio::task::block_in_place(|| {
-            let [original, other] = [original, other]
-                .map(|body| console.sources.hide_personal(&history.event.source, body));
-            body::differences(
-                &original,
-                &other,
-                &console.settings.private,
-                MAX_DIFFERENCES,
-            )
-        })
-        .into_iter()
-        .map(|row| row.map(text).to_vec())
-        .collect()
-    };
-
-    let action = |act: &str| format!("/events/{}/{act}", history.event.seq);
-    html! {
-        @for variant in &history.variants {
-            section.card {
-                h2 { "Variant: " (history.variant_words(variant)) }
-                p {
-                    "Times received: " (variant.seen) ", last " (at(variant.last_at)) "; "
-                    (variant.decision.as_deref().unwrap_or("not reviewed yet"))
-                }
-                @if history.is_repeat(variant) {
-                    p {
-                        "It arrived as " code { (variant.event_id) } ", with the signed content of this event. "
-                        "Accept it if the sender shows that a value changed back. Otherwise it may be a captured request."
-                    }
-                }
-                @if variant.body.is_some() && variant.body == history.body {
-                    p { "The two bodies are equal." }
-                } @else if is_open {
-                    (table("Differences", &["Path", "Original", "Variant"], &differences(variant)))
-                } @else {
-                    (body_link(history, "Show the differences", "#variants"))
-                }
-                @if variant.decision.is_none() && visitor.is_operator() {
-                    @for (act, verb) in [("accept", "Accept as a separate event"), ("dismiss", "Dismiss")] {
-                        form.inline method="post" action=(action(act)) {
-                            (form_key(visitor))
-                            input type="hidden" name="variant" value=(variant.id);
-                            button { (verb) }
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
 /// The form with which an operator runs an event again.
 #[derive(Clone, Copy)]
 enum RetryForm {
@@ -342,12 +298,19 @@ fn redrive_form(visitor: &Visitor, event: &EventRow, verb: &str) -> Markup {
     }
 }
 
-fn replay_form(visitor: &Visitor, event: &EventRow) -> Markup {
+/// Renders the form that replays a finished event, unless there is nothing to run for it.
+fn replay_form(visitor: &Visitor, event: &EventRow, preview: &ReplayPreview) -> Markup {
     html! {
-        form.inline method="post" action={ "/events/" (event.seq) "/replay" } {
-            (form_key(visitor))
-            (why("why-replay", true))
-            button { "Replay this finished event" }
+        @if !preview.effects.is_empty() || event.event_type == NOTICE_TYPE {
+            section #retry .card {
+                h2 { "Replay" }
+                form.inline method="post" action={ "/events/" (event.seq) "/replay" } {
+                    (form_key(visitor))
+                    (effect_fields(preview))
+                    (why("why-replay", true))
+                    button { "Replay this finished event" }
+                }
+            }
         }
     }
 }

@@ -27,6 +27,7 @@ pub(super) fn result_tone(kind: ResultKind) -> &'static str {
     match kind {
         ResultKind::Done => "good",
         ResultKind::NothingToDo | ResultKind::Late => "quiet",
+        ResultKind::Dismissed => "odd",
         ResultKind::Waiting => "accent",
         ResultKind::Retrying => "odd",
         ResultKind::Failed => "bad",

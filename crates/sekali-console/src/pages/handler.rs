@@ -41,6 +41,8 @@ pub(super) enum PageError {
     Problem(Problem),
     /// The input is wrong. The page says why, and keeps what the user typed.
     Input(Markup),
+    /// The action has not run, because this page has to ask for a confirmation first.
+    Question(Markup),
 }
 
 impl<T: Into<Problem>> From<T> for PageError {
@@ -53,7 +55,7 @@ impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         match self {
             Self::LogIn => Redirect::to("/login").into_response(),
-            Self::Input(main) => (
+            Self::Input(main) | Self::Question(main) => (
                 StatusCode::BAD_REQUEST,
                 html_response(&bare_page("Problem", main)),
             )
@@ -182,7 +184,7 @@ fn respond(
     main: PageResult,
 ) -> Response {
     let (status, main) = match main {
-        Ok(main) => (StatusCode::OK, main),
+        Ok(main) | Err(PageError::Question(main)) => (StatusCode::OK, main),
         Err(PageError::Input(main)) => (StatusCode::BAD_REQUEST, main),
         Err(PageError::Problem(problem)) => (problem.status, explain(&problem)),
         Err(error @ PageError::LogIn) => return error.into_response(),
@@ -201,7 +203,9 @@ pub(super) fn query(request: &Parts) -> Vec<(String, String)> {
 
 /// A form that an operator sent.
 pub(super) struct SubmittedForm {
-    visitor: Visitor,
+    pub(super) visitor: Visitor,
+    /// The path to which it was sent.
+    pub(super) path: String,
     pub(super) fields: HashMap<String, String>,
     /// The form's idempotency key, which makes a double click harmless.
     request: Option<RequestKey>,
@@ -228,12 +232,25 @@ pub(super) async fn submit_and_redirect(
     request: Request,
     act: impl AsyncFnOnce(&SubmittedForm) -> Result<String, Problem>,
 ) -> Response {
-    match form(console, request).await {
-        Ok(form) => match act(&form).await {
-            Ok(to) => Redirect::to(&to).into_response(),
-            Err(problem) => respond_to_form(console, &form, "Problem", Err(problem.into())).await,
-        },
-        Err(error) => error.into_response(),
+    submit_or_ask(console, request, async |form| Ok(act(form).await?)).await
+}
+
+/// Like [`submit_and_redirect`], for an action that may answer with a [`PageError::Question`].
+pub(super) async fn submit_or_ask(
+    console: &ConsoleState,
+    request: Request,
+    act: impl AsyncFnOnce(&SubmittedForm) -> Result<String, PageError>,
+) -> Response {
+    let form = match form(console, request).await {
+        Ok(form) => form,
+        Err(error) => return error.into_response(),
+    };
+    match act(&form).await {
+        Ok(to) => Redirect::to(&to).into_response(),
+        Err(error @ PageError::Question(_)) => {
+            respond_to_form(console, &form, "Confirm", Err(error)).await
+        }
+        Err(error) => respond_to_form(console, &form, "Problem", Err(error)).await,
     }
 }
 
@@ -280,6 +297,7 @@ async fn form(console: &ConsoleState, request: Request) -> Result<SubmittedForm,
     });
     Ok(SubmittedForm {
         visitor,
+        path,
         fields,
         request,
     })

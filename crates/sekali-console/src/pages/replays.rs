@@ -7,21 +7,25 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali_engine::store::{ListReplays, ReplayRow};
+use sekali_engine::store::{ListReplays, ReadReplayOutcome, ReplayRow, ReplayScope};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::{counted, or_dash, time, url_encode};
 use sekali_repair::actions;
+use sekali_status::reports::ReplayPreview;
 use sekali_status::reports::replays::ShowReplay;
-use sekali_status::reports::{ReadReplayOutcome, ReplayPreview};
 use serde::Deserialize;
 
-use super::components::{at, at_or_dash, button, facts, form_key, status, table, text, url, why};
-use super::handler::{PageError, PageResult, query, render_page, submit_and_redirect};
-use super::retry::{hidden_fields, progress, refresh_seconds};
+use super::components::{at, at_or_dash, button, facts, form_key, table, text, why};
+use super::effect_choice::{chosen_effects, confirm_repeats, effect_fields};
+use super::handler::{
+    PageError, PageResult, query, render_page, submit_and_redirect, submit_or_ask,
+};
+use super::outcome::{ActionProgress, ActionStage};
+use super::retry::hidden_fields;
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
 use crate::problem::Problem;
-use crate::replays::{ReplayTarget, replay_step};
+use crate::replays::{ReplayRequest, replay_step};
 use crate::state::ConsoleState;
 
 /// The rate of a replay started from the console, in events per second.
@@ -37,12 +41,9 @@ struct ReplayFields {
     since: Option<String>,
     until: Option<String>,
     destination: Option<String>,
-    force: Option<String>,
     /// The sequence number at which the count ended.
     /// Events that arrive after the count are not replayed.
     before: Option<i64>,
-    /// The number of events that were counted, for the progress bar.
-    count: Option<i64>,
 }
 
 impl ReplayFields {
@@ -70,9 +71,9 @@ pub(super) async fn replays(State(console): State<Arc<ConsoleState>>, request: P
 
 async fn render_replays(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
     let which: ReplayFields = read(query(request))?;
-    let top = html! { h1 { "Replays" } p { "A replay applies stored events again, or sends them to a destination again." } @if visitor.is_operator() { (filter_form(console, &which)) } };
+    let top = html! { h1 { "Replays" } p { "A replay runs the effects that you choose for finished events, or sends them to a destination again. Failed events are retried under " a href="/failures" { "Failures" } "." } @if visitor.is_operator() { (filter_form(console, &which)) } };
 
-    let is_counting = visitor.is_operator() && !query(request).is_empty();
+    let is_counting = visitor.is_operator() && which.source.is_some();
     let start = if is_counting {
         match start_form(console, visitor, &which).await {
             Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
@@ -93,23 +94,45 @@ async fn render_replays(console: &ConsoleState, request: &Parts, visitor: &Visit
             limit: 50,
         })
         .await?;
-    let rows: Vec<_> = found.iter().map(row).collect();
+    let mut rows = Vec::new();
+    for replay in &found {
+        rows.push(row(replay, &progress(console, replay).await?));
+    }
     Ok(html! {
         (top) (start)
-        // Counting is slow, so a page with a count does not refresh itself.
-        div data-refresh=[(!is_counting).then_some("3")] {
-            (table("Newest first", &["Status", "Replay", "Action", "Queued", "Outcome", "Skipped", "Started by", "Reason", "Started"], &rows))
+        // Counting is slow, so a refresh asks for the page without it.
+        div #replays data-refresh="3" data-from="/replays" {
+            (table("Newest first", &["Status", "Replay", "Action", "Outcome", "Left out", "Started by", "Reason", "Started"], &rows))
         }
     })
 }
 
-fn row(replay: &ReplayRow) -> Vec<Markup> {
+async fn progress<'r>(
+    console: &ConsoleState,
+    replay: &'r ReplayRow,
+) -> Result<ActionProgress<'r>, Problem> {
+    Ok(ActionProgress {
+        outcome: console
+            .store
+            .read(ReadReplayOutcome(replay.clone()))
+            .await?,
+        stage: match replay.status {
+            ReplayStatus::Running => ActionStage::Queueing,
+            ReplayStatus::Paused => ActionStage::Paused,
+            ReplayStatus::Done => ActionStage::Queued,
+            ReplayStatus::Cancelled => ActionStage::Cancelled,
+        },
+        total: replay.total - replay.passed_over,
+        destination: replay.destination.as_deref(),
+    })
+}
+
+fn row(replay: &ReplayRow, progress: &ActionProgress<'_>) -> Vec<Markup> {
     vec![
-        status(replay.status.code()),
+        progress.badge(),
         html! { a.id href=(page(&replay.id)) { (replay.id) } },
         action(replay),
-        text(replay.replayed),
-        html! { a href=(page(&replay.id)) { "Show" } },
+        text(&progress.outcome),
         text(replay.passed_over),
         text(&replay.started_by),
         text(&replay.reason),
@@ -118,7 +141,15 @@ fn row(replay: &ReplayRow) -> Vec<Markup> {
 }
 
 fn action(replay: &ReplayRow) -> Markup {
-    html! { @if let Some(to) = &replay.destination { "Deliver to " (to) } @else { "Apply again" } }
+    html! {
+        @match replay.scope() {
+            ReplayScope::Destination(to) => { "Deliver to " (to) },
+            ReplayScope::Effects(names) => { "Run " (names.join(", ")) },
+            ReplayScope::AllEffects => "Run all effects",
+            ReplayScope::IgnoredLive => "Apply ignored live events",
+            ReplayScope::Failed => "Retry failed events",
+        }
+    }
 }
 
 pub(super) async fn show(
@@ -127,36 +158,26 @@ pub(super) async fn show(
     request: Parts,
 ) -> Response {
     render_page(&console, &request, "Replays", async |visitor| {
-        render_replay(&console, &request, visitor, &id).await
+        render_replay(&console, visitor, &id).await
     })
     .await
 }
 
-async fn render_replay(
-    console: &ConsoleState,
-    request: &Parts,
-    visitor: &Visitor,
-    id: &str,
-) -> PageResult {
-    let fields: ReplayFields = read(query(request))?;
-    // Read the outcome first. Once it is final the page stops refreshing, so the status must not be
-    // older than the outcome.
-    let outcome = console.store.read(ReadReplayOutcome::new(id)).await?;
+async fn render_replay(console: &ConsoleState, visitor: &Visitor, id: &str) -> PageResult {
     let replay = console.store.read(ShowReplay::new(id)).await?;
+    let progress = progress(console, &replay).await?;
 
-    let total = replay.ended_at.map(|_| replay.replayed).or(fields.count);
     let steps: &[(&str, &str)] = match replay.status {
         ReplayStatus::Running => &[("pause", "Pause"), ("cancel", "Cancel")],
         ReplayStatus::Paused => &[("resume", "Resume"), ("cancel", "Cancel")],
         ReplayStatus::Cancelled | ReplayStatus::Done => &[],
     };
     let known = [
-        ("Status", status(replay.status.code())),
         ("Action", action(&replay)),
         ("Source", text(or_dash(replay.filter.source.as_deref()))),
         ("Type", text(or_dash(replay.filter.event_type.as_deref()))),
         ("Queued", text(replay.replayed)),
-        ("Skipped", text(replay.passed_over)),
+        ("Left out", text(replay.passed_over)),
         (
             "Started",
             html! { (at(replay.started_at)) " by " (replay.started_by) },
@@ -166,12 +187,15 @@ async fn render_replay(
     ];
 
     Ok(html! {
-        div data-refresh=[refresh_seconds(&outcome)] {
+        div data-refresh=[progress.refresh_seconds()] {
             div.heading {
                 h1 { "Replay " (id) }
                 @for (step, verb) in steps { (button(visitor, &format!("{}/{step}", page(id)), verb)) }
             }
-            (progress(&outcome, total, replay.destination.as_deref()))
+            (progress.card())
+            @if replay.force && progress.outcome.failed > 0 {
+                p.about { "If an effect failed for a finished event, that event is as it was before. Correct the cause, and replay it from its page." }
+            }
             section.card { (facts(&known)) }
         }
     })
@@ -196,13 +220,12 @@ fn filter_form(console: &ConsoleState, which: &ReplayFields) -> Markup {
             span {
                 label for="destination" { "Action" }
                 select #destination name="destination" {
-                    option value="" { "Apply again" }
+                    option value="" { "Run effects" }
                     @for to in &console.destinations {
                         option value=(&*to.id) selected[which.destination.as_deref() == Some(&*to.id)] { "Deliver to " (&*to.id) }
                     }
                 }
             }
-            label { input type="checkbox" name="force" value="true" checked[which.force.is_some()]; " include finished events" }
             button { "Count events" }
         }
     }
@@ -216,9 +239,13 @@ async fn start_form(
 ) -> Result<Markup, Problem> {
     let filter = which.events().filter()?;
     let to = which.destination.as_deref();
-    let force = which.force.is_some();
-    let preview = ReplayPreview::read(&console.store, &console.sources, &filter, to, force).await?;
-    let count = (!preview.is_cut).then(|| preview.replayed.to_string());
+    let scope = match to {
+        Some(to) => ReplayScope::Destination(to.to_owned()),
+        None => console.every_effect(filter.source.as_deref()),
+    };
+    let preview =
+        ReplayPreview::of_filter(&console.store, &console.sources, &filter, &scope, i64::MAX)
+            .await?;
 
     // An age such as "2h" would select other events by the time the form is sent.
     let (since, until) = (filter.since_ms.map(time), filter.until_ms.map(time));
@@ -228,32 +255,23 @@ async fn start_form(
         ("since", &since),
         ("until", &until),
         ("destination", &which.destination),
-        ("force", &which.force),
-        ("count", &count),
     ];
-
-    let why_skipped = match (to, force) {
-        (Some(_), _) => "not applied, without a stored body, or not meant for this destination",
-        (None, true) => "still waiting, unusable, or without a stored body",
-        (None, false) => {
-            "finished, still waiting, unusable, overtaken by a later event, or without a stored body"
-        }
-    };
 
     Ok(html! {
         section.card {
             h2 {
-                @if preview.is_cut { "At least " }
-                (counted(preview.replayed, "event")) " will be "
-                @if let Some(to) = to { "delivered to " (to) } @else { "applied again" }
+                (counted(preview.replayed, "event"))
+                @if let Some(to) = to { " will be delivered to " (to) " again" } @else { " can be replayed" }
             }
-            @if preview.is_cut { p.problem { "Counting took too long and stopped. Choose a shorter time for an exact count." } }
-            @if preview.skipped > 0 { p.about { (counted(preview.skipped, "matching event")) " will be skipped: " (why_skipped) "." } }
-            form.inline method="post" action="/replays" {
-                (form_key(visitor)) (hidden_fields(&kept))
-                input type="hidden" name="before" value=(preview.end_seq);
-                (why("why", true))
-                button.primary disabled[preview.replayed == 0 && !preview.is_cut] { "Replay " (count.as_deref().unwrap_or("all")) }
+            @for omission in preview.omissions() { p.about { "Left out: " (omission) "." } }
+            @if preview.replayed > 0 {
+                form.inline method="post" action="/replays" {
+                    (form_key(visitor)) (hidden_fields(&kept))
+                    input type="hidden" name="before" value=(preview.end_seq);
+                    (effect_fields(&preview))
+                    (why("why", true))
+                    button.primary { "Replay" }
+                }
             }
         }
     })
@@ -263,25 +281,28 @@ pub(super) async fn start_replay(
     State(console): State<Arc<ConsoleState>>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&console, request, async |form| {
+    submit_or_ask(&console, request, async |form| {
         let which: ReplayFields = read(form.fields.clone())?;
-        let target = ReplayTarget {
-            destination: which.destination.clone(),
-            force: which.force.is_some(),
-            per_second: PER_SECOND,
+        let filter = which.events().filter()?;
+        let scope = match which.destination {
+            Some(to) => ReplayScope::Destination(to),
+            None => ReplayScope::Effects(chosen_effects(form)?),
         };
-        let id = console
-            .replay_below(
-                &form.actor(),
-                &which.events(),
-                target,
-                which.before.unwrap_or(i64::MAX),
-            )
-            .await?;
-        Ok(url(
-            &page(&id),
-            [("count", &*form.get("count").unwrap_or_default())],
-        ))
+
+        let (store, sources) = (&console.store, &console.sources);
+        let end_seq = which.before.unwrap_or(i64::MAX);
+        let preview = ReplayPreview::of_filter(store, sources, &filter, &scope, end_seq).await?;
+        confirm_repeats(form, &preview, "/replays")?;
+
+        let replay = ReplayRequest {
+            filter,
+            scope,
+            may_repeat: preview.has_repeats(),
+            per_second: PER_SECOND,
+            total: preview.total(),
+            end_seq: preview.end_seq,
+        };
+        Ok(page(&console.replay(&form.actor(), replay).await?))
     })
     .await
 }

@@ -9,23 +9,18 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::Status;
-use sekali_model::text::{counted, time, url_encode};
+use sekali_model::text::{counted, time};
 use sekali_repair::bulk::{expect_unfinished, overtaken_note};
-use sekali_repair::retry::FindRetryable;
-use sekali_status::reports::{
-    BulkOutcome, CountRetryable, EventRow, RetryBounds, RetryReceipt, Retryable,
-};
+use sekali_repair::retry::{FindRetryable, RetryReceipt};
+use sekali_status::reports::{CountRetryable, EventRow, RetryBounds, Retryable};
 
 use super::components::{at, form_key, url, why};
 use super::handler::{PageResult, query, render_page, submit_and_redirect};
+use super::outcome::{ActionProgress, ActionStage};
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
 use crate::problem::Problem;
 use crate::state::ConsoleState;
-
-/// The page of an outcome waits one more second between refreshes for every this many events,
-/// because reading the outcome of a larger action costs more.
-const EVENTS_PER_REFRESH_SECOND: i64 = 10_000;
 
 /// Renders the form that retries all events of a list, if the visitor may and the events can be
 /// retried.
@@ -96,7 +91,12 @@ async fn form_for_page(
     if !visitor.is_operator() || seqs.is_empty() {
         return Ok(html! {});
     }
+    // A held event is retried as soon as its table fits, and cannot be retried earlier.
     let seqs = console.store.read(FindRetryable(seqs)).await?;
+    if seqs.is_empty() {
+        return Ok(html! {});
+    }
+
     let failures = url(
         "/failures",
         [("source", which.source.as_deref().unwrap_or_default())],
@@ -215,10 +215,14 @@ pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Part
 }
 
 async fn render_outcome(console: &ConsoleState, request: &Parts) -> PageResult {
-    let mut receipt: RetryReceipt = read(query(request))?;
-    receipt.is_by_result = true;
-    let outcome = console.store.read(receipt.clone()).await?;
+    let receipt: RetryReceipt = read(query(request))?;
     let destination = receipt.destination.as_deref();
+    let progress = ActionProgress {
+        outcome: console.store.read(receipt.outcome()).await?,
+        stage: ActionStage::Queued,
+        total: receipt.count.into(),
+        destination,
+    };
     Ok(html! {
         h1 { "Retry of " (counted(receipt.count, destination.map_or("event", |_| "message"))) }
         p.about {
@@ -226,40 +230,6 @@ async fn render_outcome(console: &ConsoleState, request: &Parts) -> PageResult {
             @if receipt.count == 0 { " Nothing was left to retry." }
         }
         @if let Some(note) = overtaken_note(receipt.overtaken) { p.card { (note) } }
-        div data-refresh=[refresh_seconds(&outcome)] { (progress(&outcome, Some(receipt.count.into()), destination)) }
+        div data-refresh=[progress.refresh_seconds()] { (progress.card()) }
     })
-}
-
-/// Returns the seconds between refreshes of an outcome's page, or `None` if the outcome is final.
-pub(super) fn refresh_seconds(outcome: &BulkOutcome) -> Option<i64> {
-    (!outcome.is_finished())
-        .then(|| 1 + (outcome.settled() + outcome.pending) / EVENTS_PER_REFRESH_SECOND)
-}
-
-/// Renders the progress or outcome of a bulk action on `total` events or messages.
-pub(super) fn progress(
-    outcome: &BulkOutcome,
-    total: Option<i64>,
-    destination: Option<&str>,
-) -> Markup {
-    html! {
-        section.card {
-            div.heading role="status" {
-                h2 { (outcome.to_string()) }
-                @if !outcome.is_finished() { span.status.quiet { "in progress" } }
-                @else if outcome.failed > 0 { span.status.bad { "finished with failures" } }
-                @else { span.status.good { "finished" } }
-            }
-            @if !outcome.is_finished() {
-                progress aria-label="Progress" value=[total.map(|_| outcome.settled())] max=[total] {}
-                p { (outcome.pending) " waiting. " a href="" { "Refresh" } }
-                p.about { "A paused destination gets no messages. An unreachable one gets one at a time, and the others follow when it answers." }
-            }
-            @if outcome.ignored > 0 { p.about { "Without effect: late, or with nothing to do." } }
-            p {
-                @if let Some(id) = destination { a href={ "/destinations/" (url_encode(id)) } { "Show " (id) " and its messages" } }
-                @else { a href="/failures" { "Show the failures" } }
-            }
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use super::cell::Cell;
 
 /// What to do with a value.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Clone)]
 pub(crate) enum Conversion {
     /// The value is written as it is.
     Fits,

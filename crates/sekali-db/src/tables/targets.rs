@@ -233,6 +233,7 @@ impl KeySpeller<'_> {
 }
 
 /// A row whose values are converted to the types of their columns.
+#[derive(Clone)]
 pub struct ConvertedRow<'c> {
     targets: Arc<TargetColumns>,
     received: Cow<'c, [Cell]>,

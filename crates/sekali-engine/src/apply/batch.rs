@@ -59,6 +59,7 @@ use crate::store::{
 };
 
 mod answers;
+mod equal_rows;
 pub(super) mod outcome;
 mod savepoints;
 mod successors;
@@ -390,7 +391,8 @@ impl<'e> Batch<'e> {
             checks_rows_first: self.checks_rows_first,
             has_version_conflict: self.has_version_conflict(matched),
         });
-        let decision = decide(conn, &mut self.loader, &mut self.writes, index, event, mode).await?;
+        let mut decision =
+            decide(conn, &mut self.loader, &mut self.writes, index, event, mode).await?;
         let comparison = decision.comparison;
 
         // All values are converted before the first write, so an event with a bad value has nothing
@@ -418,6 +420,11 @@ impl<'e> Batch<'e> {
             }
         }
 
+        let mut rows_before = Vec::new();
+        if matched.event.before_replay.is_some() {
+            rows_before = self.read_rows_before(conn, index, &steps).await?;
+        }
+
         self.writes.begin_event(conn, event.for_order.key()).await?;
         for (plan_index, step) in steps {
             let owner = EventEffect::new(index, matched, plan_index);
@@ -426,6 +433,9 @@ impl<'e> Batch<'e> {
         }
         if self.checks_rows_first {
             self.writes.flush_event(conn).await?;
+        }
+        for plan_index in self.plans_with_equal_rows(conn, &rows_before).await? {
+            decision.effects[plan_index].leave_rows_equal();
         }
 
         // The next event is decided against the order as this event leaves it.

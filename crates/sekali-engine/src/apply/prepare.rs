@@ -19,14 +19,15 @@ use sekali_model::order::EffectOrder;
 use sekali_model::placed::HandlerPosition;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
+use sekali_model::replayed::ReplayExtent;
 use sekali_order::{HandlerStateUpdate, OrderEvent, RemappedEvent, SequenceValue};
 use sekali_sources::app::{AppAnswer, AppEvent};
 use sekali_sources::outbox::Message;
 use sekali_sources::{Effect, EffectPlan, Entrance, FieldReader, Source, Sources};
 use sekali_verify::{Environment, Revision};
 
-use crate::store::find_event;
 use crate::store::row_keys::{self, RowKeyEntry};
+use crate::store::{RunningReplay, find_event};
 
 /// For each effect that matches an event: its index in the source, and its plan or the reason why
 /// planning failed.
@@ -85,6 +86,21 @@ impl MatchedEvent {
     /// Returns the plan with this index, if its values could be read.
     pub(crate) fn plan(&self, index: usize) -> Option<&EffectPlan> {
         self.plans[index].1.as_ref().ok()
+    }
+
+    /// Describes the event's replay, if it was finished before.
+    pub(crate) fn replay(&self) -> Option<RunningReplay> {
+        let event = &self.event;
+        let before = event.before_replay.clone()?;
+        let mut names = self.source.replayable_names(Some(&event.event_type));
+        let extent = if event.chosen_effects.is_none() {
+            ReplayExtent::All
+        } else if names.all(|name| event.is_chosen(name)) {
+            ReplayExtent::AllNamed
+        } else {
+            ReplayExtent::Part
+        };
+        Some(RunningReplay { before, extent })
     }
 
     /// Returns the event as the order sees it, without its plans.
@@ -312,6 +328,18 @@ pub(super) fn prepare_for(
         return fail(event, Reason::AttemptsExhausted);
     }
 
+    // A node that has not reloaded yet would run nothing, and report that as "unchanged".
+    let mut chosen = event.chosen_effects.iter().flatten();
+    if let Some(name) = chosen.find(|name| source.replayable_names(None).all(|own| own != *name)) {
+        let failure = Failure {
+            reason: Reason::NoEffect,
+            message: format!("this node has no effect called {name}; run `sekali reload`"),
+            is_permanent: false,
+            retry_after: None,
+        };
+        return Err(Box::new((event, failure)));
+    }
+
     event.private = source.private_values(&body);
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
 
@@ -439,6 +467,7 @@ fn plan_effects(
     let mut plans = EffectPlans::new();
     for (index, effect) in source.effects.iter().enumerate() {
         let may_run = is_wanted(effect)
+            && event.is_chosen(effect.name())
             && effect.matches(&event.event_type)
             && effect.is_allowed(event, &source.mapping);
         if !may_run {

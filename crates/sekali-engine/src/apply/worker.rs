@@ -62,6 +62,7 @@ pub(super) fn settled(event: &ClaimedEvent) -> Settled<'_> {
         status: Status::Processing,
         reason: None,
         message: None,
+        is_replay: event.before_replay.is_some(),
         since_occurred_seconds: None,
         has_version_conflict: false,
         is_version_regressed: false,

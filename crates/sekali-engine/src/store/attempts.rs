@@ -81,6 +81,24 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     BulkWrite::insert(&ATTEMPTS, rows)
 }
 
+/// What an attempt has recorded about one effect.
+#[derive(Deserialize)]
+pub(super) struct RecordedDecision {
+    pub(super) effect: String,
+    decision: String,
+    /// The columns that a late event wrote.
+    pub(super) columns: Option<Vec<String>>,
+    #[serde(default)]
+    stale: bool,
+}
+
+impl RecordedDecision {
+    /// Returns whether the effect wrote a row, queued a message or ran a handler.
+    pub(super) fn has_run(&self) -> bool {
+        self.decision == "applied"
+    }
+}
+
 /// Decodes the column `decisions`, which says what each effect did in an attempt.
 ///
 /// A damaged record is logged and counts as empty.
@@ -102,12 +120,6 @@ pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAtte
     // Rows with `attempt = 0` record an operator's actions. Of those, only replays are read.
     const ALL: &str = "select started_at, attempt, status, reason, decisions from webhook_attempts \
         where inbox_seq = ? and (attempt > 0 or reason = 'replayed') order by id";
-
-    #[derive(Deserialize)]
-    struct RecordedDecision {
-        #[serde(default)]
-        stale: bool,
-    }
 
     let values = [seq.into()];
     let attempts = conn.query(ALL, &values, |row| {

@@ -18,10 +18,10 @@ use sekali_model::order::Position;
 use sekali_model::private::Private;
 use sekali_model::reason::Status;
 
-use super::answers;
 use super::chunks::ChunkRemainder;
 use super::payloads::StoredBody;
 use super::timeout::WORKER_TIMEOUT;
+use super::{answers, replayed};
 
 /// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
@@ -321,7 +321,7 @@ static EVENTS: Select = Select::new(
     "i.processing_status, i.lease_holder, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
      p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
      i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.allowed_effects, i.key_form, \
-     i.traceparent, p.body, p.encoding, p.raw_bytes, p.context, i.response",
+     i.traceparent, p.body, p.encoding, p.raw_bytes, p.context, i.response, i.chosen_effects, i.state_before_replay",
     "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
     "i.seq = {0}",
     &[Kind::Int],
@@ -337,11 +337,15 @@ impl Transaction for ReadLeasedEvents {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<ClaimedEvent>> {
         let read = |row: &NamedRow<'_>, token: Option<&str>| {
-            if is_still_leased(row, token)? {
-                decode_event(row, token, &self.leases).map(Some)
-            } else {
-                Ok(None)
+            if !is_still_leased(row, token)? {
+                return Ok(None);
             }
+
+            // These two concern only the run that is due. A rebuild reads an event without them.
+            let mut event = decode_event(row, token, &self.leases)?;
+            event.chosen_effects = replayed::chosen_effects(row)?;
+            event.before_replay = replayed::state_before(row)?.map(Arc::new);
+            Ok(Some(event))
         };
         let mut events = read_leased(conn, &self.leases, &EVENTS, read).await?;
 
@@ -440,6 +444,8 @@ fn decode_event(
         waited_for: row.get("status_reason")?,
         bypasses_equal_version: row.get("bypass_equal")?,
         allowed_effects: row.get::<Option<_>>("allowed_effects")?.unwrap_or_default(),
+        chosen_effects: None,
+        before_replay: None,
         key_form: row.get::<Option<_>>("key_form")?.unwrap_or_default(),
         token: token.map(str::to_owned),
         traceparent: row.get("traceparent")?,

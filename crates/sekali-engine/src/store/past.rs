@@ -10,9 +10,8 @@ use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::headers;
 use sekali_model::reason::{Reason, Status};
-use serde::Deserialize;
 
-use super::attempts::decode_decisions;
+use super::attempts::{RecordedDecision, decode_decisions};
 use super::entities::{decode_origins, read_entity};
 use super::leases::read_unleased;
 
@@ -164,14 +163,6 @@ pub struct ReadAppliedEffects {
 /// The effects that ran, by name. If the event was late, each has the columns that it wrote.
 pub type AppliedEffects = HashMap<String, Option<Vec<String>>>;
 
-/// The fields that this module needs from an entry of `webhook_attempts.decisions`.
-#[derive(Deserialize)]
-struct StoredDecision {
-    effect: String,
-    decision: String,
-    columns: Option<Vec<String>>,
-}
-
 impl Transaction for ReadAppliedEffects {
     type Output = HashMap<i64, AppliedEffects>;
     const STEP: &'static str = "read which effects events had";
@@ -187,8 +178,8 @@ impl Transaction for ReadAppliedEffects {
                 .step(Self::STEP)?;
             let applied: AppliedEffects = attempts
                 .into_iter()
-                .flat_map(|json| decode_decisions::<StoredDecision>(*seq, &json))
-                .filter(|stored| stored.decision == "applied")
+                .flat_map(|json| decode_decisions::<RecordedDecision>(*seq, &json))
+                .filter(RecordedDecision::has_run)
                 .map(|stored| (stored.effect, stored.columns))
                 .collect();
             effects.insert(*seq, applied);

@@ -5,12 +5,10 @@ use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
-use sekali_model::reason::{Detail, Reason, Status};
+use sekali_model::reason::{Reason, Status};
+use sekali_model::replayed::StateBeforeReplay;
 
 use super::attempts::{Attempt, insert_attempts};
-use super::details;
-use super::scan::EventFilter;
-use crate::detail_columns;
 
 /// Retries events now: dead letters, events that wait for a retry, and events that an application
 /// refused.
@@ -18,34 +16,52 @@ use crate::detail_columns;
 pub struct Redrive {
     /// The events' sequence numbers.
     pub seqs: Vec<i64>,
-    /// Whether to also replay finished events. Ordering and guards still apply.
-    pub force: bool,
     /// Who requested this and why. Shown in each event's history.
     pub note: Option<String>,
+}
+
+/// How an event is queued again.
+#[derive(Clone, Debug)]
+pub(super) enum Requeue {
+    /// What has failed is retried. The event keeps its stored answer and its chosen effects.
+    Retry,
+    /// The event is applied again. Its stored answer is cleared, so that a forward calls the
+    /// application again.
+    Replay {
+        /// The only effects to run, if the operator chose some.
+        effects: Option<Vec<String>>,
+        /// The state to return to if the replay fails. Without one, a failure is an ordinary one.
+        before: Option<Box<StateBeforeReplay>>,
+    },
 }
 
 /// Schedules an event with a fresh count of attempts, if its status is unchanged and its payload
 /// still exists.
 ///
-/// A replay clears the stored answer, so that the application is called again. A redrive keeps it.
-///
-/// Parameters: reason, due time, whether this is a replay, `seq`, expected status.
-const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
-    next_attempt_at = ?, lease_until = null, lease_holder = null, error_message = null, processed_at = null, \
-    response = case when ? = 0 then response end \
-    where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)";
+/// Parameters: reason, due time, those of `$also`, `seq`, expected status.
+macro_rules! requeue {
+    ($also:literal) => {
+        concat!(
+            "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
+             next_attempt_at = ?, lease_until = null, lease_holder = null, error_message = null, processed_at = null",
+            $also,
+            " where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)"
+        )
+    };
+}
 
 const STATE: &str =
     "select processing_status, event_id, attempts, status_reason from webhook_inbox where seq = ?";
 
 /// An event's state before an operator action.
+#[derive(Clone, Debug)]
 pub struct StoredState {
     /// The event's status, or `None` if a later release wrote one that this release does not know.
     pub status: Option<Status>,
     /// The sender's id of the event.
     pub event_id: String,
-    attempts: i64,
-    reason: Option<Reason>,
+    pub(super) attempts: i64,
+    pub(super) reason: Option<Reason>,
 }
 
 impl Transaction for Redrive {
@@ -55,21 +71,13 @@ impl Transaction for Redrive {
     const STEP: &'static str = "redrive events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
-        self.requeue_all(conn, None).await
-    }
-}
-
-impl Redrive {
-    /// Queues the eligible events. With `only_from`, an event that has another status is not
-    /// eligible.
-    async fn requeue_all(&self, conn: &mut Conn<'_>, only_from: Option<Status>) -> Result<usize> {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
         let mut requeued = 0;
         let mut first_conflict = None;
         for seq in &self.seqs {
-            match self.requeue(conn, *seq, only_from, now_ms).await {
+            match self.retry(conn, *seq, now_ms).await {
                 Ok(()) => requeued += 1,
                 Err(error @ Error::Conflict { .. }) => {
                     first_conflict.get_or_insert(error);
@@ -83,99 +91,112 @@ impl Redrive {
             _ => Ok(requeued),
         }
     }
+}
 
-    /// Queues one event and records that in its history.
-    /// Fails with [`Error::Conflict`] if the event is not eligible.
-    async fn requeue(
-        &self,
-        conn: &mut Conn<'_>,
-        seq: i64,
-        only_from: Option<Status>,
-        now_ms: i64,
-    ) -> Result<()> {
+impl Redrive {
+    /// Queues one event. Fails with [`Error::Conflict`] if the event is not eligible.
+    async fn retry(&self, conn: &mut Conn<'_>, seq: i64, now_ms: i64) -> Result<()> {
         let state = read_state(conn, seq).await?;
-        let status = self.check_eligible(&state)?;
-        if only_from.is_some_and(|expected| expected != status) {
-            let problem = format!("{} has run in the meantime", state.event_id);
-            return Err(Error::Conflict { problem });
-        }
+        let status = state
+            .retryable_status()
+            .map_err(|problem| Error::Conflict { problem })?;
 
-        let reason = if self.force {
-            Reason::Replayed
-        } else {
-            Reason::Redriven
-        };
-        let values = [
-            Value::Text(reason.code()),
-            now_ms.into(),
-            i64::from(self.force).into(),
-            seq.into(),
-            Value::Text(status.code()),
-        ];
-        if conn.execute(REQUEUE, &values).await.step(Self::STEP)? != 1 {
+        let note = self.note.as_deref();
+        if !requeue(conn, (seq, status), &Requeue::Retry, note, now_ms).await? {
             let problem = format!("the payload of {} is gone", state.event_id);
             return Err(Error::Conflict { problem });
         }
+        Ok(())
+    }
+}
 
-        let attempt = Attempt {
-            message: self.note.as_deref().map(storable),
-            ..operator_attempt(seq, now_ms, Status::Received, reason)
-        };
-        insert_attempts(conn, &[attempt]).await
+/// Queues an event, and records that in its history.
+/// Returns `false` if the event no longer has this status, or its payload is gone.
+pub(super) async fn requeue(
+    conn: &mut Conn<'_>,
+    (seq, status): (i64, Status),
+    how: &Requeue,
+    note: Option<&str>,
+    now_ms: i64,
+) -> Result<bool> {
+    let (sql, reason, also) = match how {
+        Requeue::Retry => (requeue!(""), Reason::Redriven, Vec::new()),
+        Requeue::Replay { effects, before } => {
+            let effects = effects.as_ref().map(|names| serde_json::json!(names));
+            let before = before.as_ref().map(|state| serde_json::json!(state));
+            (
+                requeue!(", response = null, chosen_effects = ?, state_before_replay = ?"),
+                Reason::Replayed,
+                Vec::from([effects, before].map(|json| json.map(|json| json.to_string()))),
+            )
+        }
+    };
+
+    let mut values = vec![Value::Text(reason.code()), now_ms.into()];
+    values.extend(also.iter().map(|json| Value::from(json.as_deref())));
+    values.extend([seq.into(), Value::Text(status.code())]);
+    if conn.execute(sql, &values).await.step(Redrive::STEP)? != 1 {
+        return Ok(false);
     }
 
-    /// Returns the event's current status if it can be redriven, or an error that says why not.
-    fn check_eligible(&self, state: &StoredState) -> Result<Status> {
-        let id = &state.event_id;
-        let why = state.reason.map_or("", Reason::sentence);
+    let attempt = Attempt {
+        message: note.map(storable),
+        ..operator_attempt(seq, now_ms, Status::Received, reason)
+    };
+    insert_attempts(conn, &[attempt]).await?;
+    Ok(true)
+}
 
-        let problem = match state.status {
+impl StoredState {
+    /// Returns the event's status if it can run again, or else a sentence that says why not.
+    pub(super) fn replayable_status(&self) -> Result<Status, String> {
+        let id = &self.event_id;
+        let why = self.reason.map_or("", Reason::sentence);
+
+        Err(match self.status {
             // Only an operator's discard has that reason.
             // Any other discarded event is a reconciled one that gave way to its webhook.
-            Some(Status::Discarded) if state.reason != Some(Reason::DiscardedByOperator) => {
+            Some(Status::Discarded) if self.reason != Some(Reason::DiscardedByOperator) => {
                 format!("{id} was replaced by its webhook")
             }
-            Some(Status::Discarded) if state.attempts == 0 => {
+            Some(Status::Discarded) if self.attempts == 0 => {
                 format!(
                     "{id} was unusable when it arrived and has been discarded, so it can never be applied"
                 )
             }
             // The event became a dead letter at admission, so its fields must be read from the body
             // again first.
-            Some(Status::DeadLetter) if state.attempts == 0 => {
+            Some(Status::DeadLetter) if self.attempts == 0 => {
                 format!(
                     "{id} was unusable when it arrived: {why} Correct the source, then redrive it by its id or with --unusable"
                 )
             }
-            Some(status @ (Status::DeadLetter | Status::Failed)) => return Ok(status),
-            Some(Status::Processed) if state.reason == Some(Reason::MessageRefused) => {
-                return Ok(Status::Processed);
-            }
-            Some(Status::Received | Status::Processing) => {
+            Some(Status::Received | Status::Processing) | None => {
                 format!("{id} is already queued or being processed")
             }
             Some(Status::Erased) => format!("the payload of {id} was erased"),
-            Some(status) if self.force => return Ok(status),
-            _ => format!("{id} is finished; applying it again needs a replay with --force"),
-        };
-        Err(Error::Conflict { problem })
-    }
-}
-
-/// Finds the events that a [`Redrive`] would queue, oldest first.
-#[derive(Clone, Debug)]
-pub struct FindRedrivable(Redrive);
-
-impl FindRedrivable {
-    /// Creates the query. The arguments are those of [`Redrive`].
-    pub fn new(seqs: &[i64], force: bool) -> Self {
-        Self(Redrive {
-            seqs: seqs.to_vec(),
-            force,
-            note: None,
+            Some(status) => return Ok(status),
         })
     }
+
+    /// Like [`Self::replayable_status`], but also refuses an event that is finished.
+    pub(super) fn retryable_status(&self) -> Result<Status, String> {
+        match self.replayable_status()? {
+            status @ (Status::DeadLetter | Status::Failed) => Ok(status),
+            Status::Processed if self.reason == Some(Reason::MessageRefused) => {
+                Ok(Status::Processed)
+            }
+            _ => Err(format!(
+                "{} is finished, so it has nothing to retry; applying it again needs a replay with --effect or --force",
+                self.event_id
+            )),
+        }
+    }
 }
+
+/// Finds those of these events that a [`Redrive`] would queue, oldest first.
+#[derive(Clone, Debug)]
+pub struct FindRedrivable(pub Vec<i64>);
 
 /// Reads an event's state. The join leaves out events whose payload is gone.
 static WITH_PAYLOAD: Select = Select::new(
@@ -190,16 +211,15 @@ impl Transaction for FindRedrivable {
     const STEP: &'static str = "find the events that can be redriven";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
-        let Self(redrive) = self;
-        if redrive.seqs.is_empty() {
+        if self.0.is_empty() {
             return Ok(Vec::new());
         }
 
-        let rows: ValueRows<'_> = redrive.seqs.iter().copied().collect();
+        let rows: ValueRows<'_> = self.0.iter().copied().collect();
         let found = conn.select_all(&WITH_PAYLOAD, &rows, |index, row| {
-            let is_eligible = redrive.check_eligible(&stored_state(row)?).is_ok();
+            let is_eligible = stored_state(row)?.retryable_status().is_ok();
             Ok(if is_eligible {
-                Some(redrive.seqs[index])
+                Some(self.0[index])
             } else {
                 None
             })
@@ -251,99 +271,7 @@ impl Transaction for WithoutOvertaken {
     }
 }
 
-/// Chooses the events that a replay applies again, among those that match its filter.
-///
-/// | the replay                                | chooses                                                     |
-/// | ----------------------------------------- | ----------------------------------------------------------- |
-/// | is forced                                 | all                                                         |
-/// | asks for the status `ignored_unmatched`   | the live events that were ignored by a source set to `test` |
-/// | is any other                              | all that are not overtaken, of which only failed ones run   |
-///
-/// Example: a source has no effects for a week, while an old handler still credits the payments.
-/// Then it gets its effects, and by mistake `environment = "test"`. The events of both times are
-/// `ignored_unmatched`, but only the later ones are unpaid.
-#[derive(Clone, Debug)]
-pub struct ChooseReplayed {
-    seqs: Vec<i64>,
-    force: bool,
-    is_for_ignored: bool,
-}
-
-impl ChooseReplayed {
-    /// Creates the query for some of the events that match a replay's filter.
-    pub fn new(seqs: &[i64], filter: &EventFilter, force: bool) -> Self {
-        Self {
-            seqs: seqs.to_vec(),
-            force,
-            is_for_ignored: filter.status == Some(Status::IgnoredUnmatched),
-        }
-    }
-
-    /// Chooses the events and queues them, with a note for their history.
-    /// Returns how many were queued.
-    pub(crate) async fn queue(&self, conn: &mut Conn<'_>, note: &str) -> Result<usize> {
-        let redrive = Redrive {
-            note: Some(note.to_owned()),
-            ..self.run(conn).await?
-        };
-
-        // An ignored event is finished, so it has to be forced.
-        // But the operator has not asked to apply anything twice.
-        //
-        // Example: the command is run twice, and two nodes choose the same payment. The first
-        // queues it, and a worker credits it before the second gets to it. The second must then
-        // leave it alone.
-        let only_from = if self.is_for_ignored && !self.force {
-            Some(Status::IgnoredUnmatched)
-        } else {
-            None
-        };
-        redrive.requeue_all(conn, only_from).await
-    }
-}
-
-static DETAILS: Select = Select::new(
-    detail_columns!(),
-    "webhook_inbox",
-    "seq = {0}",
-    &[Kind::Int],
-);
-
-impl Transaction for ChooseReplayed {
-    /// The redrive of the chosen events, without a note.
-    type Output = Redrive;
-    const STEP: &'static str = "choose the events to replay";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Redrive> {
-        let mut seqs = self.seqs.clone();
-        let redrive = |seqs, force| Redrive {
-            seqs,
-            force,
-            note: None,
-        };
-        if self.force || seqs.is_empty() {
-            return Ok(redrive(seqs, self.force));
-        }
-        if !self.is_for_ignored {
-            return Ok(redrive(WithoutOvertaken(seqs).run(conn).await?, false));
-        }
-
-        let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
-        let found = conn.select_all(&DETAILS, &rows, |index, row| {
-            Ok((self.seqs[index], details::of_event(row)?))
-        });
-        seqs.clear();
-        for (seq, detail) in found.await.step(Self::STEP)? {
-            if detail == Some(Detail::LiveIgnored) {
-                seqs.push(seq);
-            }
-        }
-        seqs.sort_unstable();
-        Ok(redrive(seqs, true))
-    }
-}
-
-fn stored_state(row: &NamedRow<'_>) -> Result<StoredState, DbError> {
+pub(super) fn stored_state(row: &NamedRow<'_>) -> Result<StoredState, DbError> {
     Ok(StoredState {
         status: row.get("processing_status")?,
         event_id: row.get("event_id")?,

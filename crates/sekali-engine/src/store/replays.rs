@@ -18,6 +18,13 @@ use super::outbox::{self, NewMessage, write_messages};
 use super::redrive::operator_attempt;
 use super::scan::EventFilter;
 
+mod choice;
+mod history;
+mod outcome;
+
+pub use choice::{ChooseReplayed, EffectRun, EventChoice, Omission, ReplayNamed, ReplayScope};
+pub use outcome::{BulkOutcome, ReadOutcome};
+
 /// A replay and its progress.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -36,6 +43,11 @@ pub struct ReplayRow {
     pub destination: Option<String>,
     /// Whether finished events are applied again, too.
     pub force: bool,
+    /// The names of the only effects that run. If absent, all do.
+    pub effects: Option<Vec<String>>,
+    /// Whether the operator has confirmed that effects run a second time.
+    #[serde(skip)]
+    pub may_repeat: bool,
     /// Maximum number of events per second.
     pub per_second: i64,
     /// The replay's status.
@@ -44,17 +56,21 @@ pub struct ReplayRow {
     pub next_seq: i64,
     /// The sequence number at which the replay ends (exclusive).
     pub end_seq: i64,
-    /// The number of events applied or delivered.
+    /// The number of events that matched the filter at the start.
+    pub total: i64,
+    /// The number of events that were queued.
     pub replayed: i64,
-    /// The number of matching events that were skipped because their payload is gone, they are
-    /// still pending, or they were overtaken.
+    /// The number of matching events that were left out, for example because they are dismissed or
+    /// their payload is gone.
     pub passed_over: i64,
     /// When it began, in milliseconds UTC.
     pub started_at: i64,
     /// When the next batch is due, in milliseconds UTC.
     pub due_at: i64,
-    /// When it ended, in milliseconds UTC.
+    /// When it queued its last event or was cancelled, in milliseconds UTC.
     pub ended_at: Option<i64>,
+    /// What became of its events. Null until the last of them has ended, and then never changed.
+    pub outcome: Option<BulkOutcome>,
 }
 
 impl ReplayRow {
@@ -65,7 +81,13 @@ impl ReplayRow {
             filter: serde_json::from_str(&row.get::<String>("filter")?).unwrap_or_else(|_| unreadable_filter()),
             payload_filter, destination,
             force: row.get("forced")?,
-            per_second,
+            effects: row
+                .get::<Option<String>>("effects")?
+                .map(|json| serde_json::from_str(&json).unwrap_or_default()),
+            outcome: row
+                .get::<Option<String>>("outcome")?
+                .and_then(|json| serde_json::from_str(&json).ok()),
+            may_repeat, total, per_second,
             status: ReplayStatus::from_code(&row.get::<String>("status")?)
                 .unwrap_or(ReplayStatus::Paused),
             next_seq, end_seq, replayed, passed_over, started_at, due_at, ended_at,
@@ -77,18 +99,93 @@ impl ReplayRow {
         self.filter == unreadable_filter()
     }
 
+    /// Returns what the replay runs.
+    pub fn scope(&self) -> ReplayScope {
+        if let Some(to) = &self.destination {
+            ReplayScope::Destination(to.clone())
+        } else if let Some(names) = &self.effects {
+            ReplayScope::Effects(names.clone())
+        } else if self.force {
+            ReplayScope::AllEffects
+        } else {
+            ReplayScope::unforced(&self.filter)
+        }
+    }
+
+    /// Returns the start of the notes by which the replay's outcome is found.
+    fn label(&self) -> String {
+        format!("replay {} by ", self.id)
+    }
+
     /// Returns the note for each replayed event's history: who started the replay and why.
-    ///
-    /// The report of a replay's outcome finds the events by the prefix `replay {id} by`, so that
-    /// prefix must not change.
     pub(crate) fn note(&self) -> String {
-        let Self {
-            id,
-            started_by,
-            reason,
-            ..
-        } = self;
-        storable(&format!("replay {id} by {started_by}: {reason}"))
+        let (label, name) = (self.label(), &self.started_by);
+        storable(&format!("{label}{name}: {}", self.reason))
+    }
+}
+
+/// Reads what has become of a replay's events so far.
+#[derive(Clone, Debug)]
+pub struct ReadReplayOutcome(pub ReplayRow);
+
+impl Transaction for ReadReplayOutcome {
+    type Output = BulkOutcome;
+    const STEP: &'static str = ReadOutcome::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<BulkOutcome> {
+        let Self(replay) = self;
+        if let Some(stored) = &replay.outcome {
+            return Ok(stored.clone());
+        }
+
+        let read = ReadOutcome {
+            label: replay.label(),
+            is_of_messages: false,
+            since_ms: replay.started_at,
+            until_ms: replay.ended_at.unwrap_or(replay.due_at),
+            count: replay.replayed,
+        };
+        let mut outcome = read.run(conn).await?;
+        if replay.status == ReplayStatus::Cancelled {
+            outcome.cancelled += (replay.total - replay.replayed - replay.passed_over).max(0);
+        }
+        Ok(outcome)
+    }
+}
+
+/// Lists the replays that queue no more events, and whose outcome is not stored yet.
+pub(crate) struct ListEndingReplays;
+
+impl Transaction for ListEndingReplays {
+    type Output = Vec<ReplayRow>;
+    const STEP: &'static str = ListReplays::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ReplayRow>> {
+        let sql = format!("{SELECT_REPLAYS} where ended_at is not null and outcome is null");
+        conn.query(&sql, &[], ReplayRow::read)
+            .await
+            .step(Self::STEP)
+    }
+}
+
+/// Stores a replay's final outcome, so that it outlives the attempts from which it was read.
+pub(crate) struct StoreOutcome {
+    pub(crate) id: String,
+    pub(crate) outcome: BulkOutcome,
+}
+
+impl Transaction for StoreOutcome {
+    type Output = ();
+    const STEP: &'static str = "store the outcome of a replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const STORE: &str =
+            "update webhook_replays set outcome = ? where id = ? and outcome is null";
+        let json = serde_json::json!(self.outcome).to_string();
+        conn.execute(STORE, &[Value::Text(&json), Value::Text(&self.id)])
+            .await
+            .step(Self::STEP)
+            .map(drop)
     }
 }
 
@@ -103,7 +200,7 @@ pub struct ListReplays {
 
 /// Selects the columns of a [`ReplayRow`].
 pub const SELECT_REPLAYS: &str = "select id, started_by, reason, filter, payload_filter, destination, forced, per_second, status, \
-    next_seq, end_seq, replayed, passed_over, started_at, due_at, ended_at from webhook_replays";
+    next_seq, end_seq, replayed, passed_over, started_at, due_at, ended_at, effects, may_repeat, total, outcome from webhook_replays";
 
 impl Transaction for ListReplays {
     type Output = Vec<ReplayRow>;

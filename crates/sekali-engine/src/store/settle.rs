@@ -26,6 +26,7 @@ use super::inbox::WorkerLease;
 use super::origins::{self, ChangedOrigins};
 use super::positions::{self, PositionRow, wake_followers};
 use super::queue::{EVENTS, MESSAGES};
+use super::replayed::{RunningReplay, end_replays};
 use super::row_keys::{self, RowKeyEntry};
 use super::timeout::WORKER_TIMEOUT;
 use super::{details, entities, outbox};
@@ -47,6 +48,8 @@ pub(crate) struct StatusUpdate {
     /// The number of attempts that count toward the retry limit.
     /// Excludes this one if the event only waited.
     pub(crate) attempts: i64,
+    /// Set if the event was finished before a replay queued it.
+    pub(crate) replay: Option<RunningReplay>,
 }
 
 /// Saves an event's new state and ends its lease, but only if the lease still holds.
@@ -164,17 +167,25 @@ pub(crate) async fn settle<'s>(
             return Err(Error::LostLease { seq: first.seq });
         }
     }
-    save_details(conn, &updates).await
+    save_rare_states(conn, &updates).await
 }
 
-/// Stores the events' detail codes, and clears those that earlier attempts may have left.
-async fn save_details(conn: &mut Conn<'_>, updates: &[&StatusUpdate]) -> Result<()> {
+/// Stores the events' detail codes, clears those that earlier attempts may have left, and ends
+/// replays. For most events, that takes no statement.
+async fn save_rare_states(conn: &mut Conn<'_>, updates: &[&StatusUpdate]) -> Result<()> {
     let changes: Vec<_> = updates
         .iter()
         .filter(|update| update.detail.is_some() || update.was_tried)
         .map(|update| (update.seq, update.detail))
         .collect();
-    details::save(conn, &changes).await
+    details::save(conn, &changes).await?;
+
+    let ended: Vec<_> = updates
+        .iter()
+        .filter(|update| !update.status.is_pending())
+        .filter_map(|update| Some((update.seq, update.status, update.replay.as_ref()?)))
+        .collect();
+    end_replays(conn, &ended).await
 }
 
 /// Everything to write after an attempt to apply a batch of events.
@@ -265,7 +276,7 @@ impl AttemptResults<'_> {
             return Err(Error::LostLease { seq });
         }
 
-        save_details(conn, &self.status_updates).await?;
+        save_rare_states(conn, &self.status_updates).await?;
         Ok(chunk_ids)
     }
 }

@@ -436,7 +436,7 @@ warnings! {
         meaning: "A mapped column never gets a value, so its path is probably wrong, such as \
             `/emial` for `/email`. The upsert handled at least 100 of the source's last 1,000 \
             events, and none of them had a value for that column.",
-        remedy: "Correct the path, and run `sekali rebuild TABLE --columns NAME`. Accept the \
+        remedy: "Correct the path, and run `sekali rebuild TABLE --columns NAME --ask`. Accept the \
             warning if the provider rarely sends the field.",
     }
     /// The database would refuse the largest body that a source accepts.

@@ -109,6 +109,18 @@ pub(super) fn log_attempt(settled: &Settled<'_>) {
     }
     let is_odd = settled.has_version_conflict || settled.is_version_regressed;
     match settled.status {
+        Status::DeadLetter if settled.is_replay => {
+            if should_log(settled.source, "replay") {
+                tracing::warn!(
+                    target: "sekali::telemetry::logs",
+                    event = "replay.event_failed",
+                    source = settled.source,
+                    event_id = settled.event_id,
+                    error = settled.message,
+                    "the replay of a finished event failed, so the event stays as it was"
+                );
+            }
+        }
         Status::DeadLetter | Status::Failed
             if !should_log_status(settled.source, settled.status) => {}
         Status::DeadLetter => line!(error),

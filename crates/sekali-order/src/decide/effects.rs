@@ -134,6 +134,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         let mut decisions = Vec::with_capacity(self.event.plans.len());
         for (index, plan) in self.event.plans.iter().enumerate() {
             self.plan_index = index;
+            self.order.begin_plan(plan)?;
 
             // The decision starts as the gate's: a `latest_wins` effect of a stale event is
             // skipped, and any other effect runs.

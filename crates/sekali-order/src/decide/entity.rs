@@ -119,8 +119,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
         Ok(comparison)
     }
 
-    /// Compares the event with one position, and then applies the exceptions for untimed events,
-    /// repeats and resets.
+    /// Compares the event with one position, and then applies the exceptions for untimed events
+    /// and resets.
     fn compare_with(&self, last: Option<&Position>, mode: DecisionMode) -> Result<Comparison> {
         let event = self.event;
         let (by_position, tie) = PositionedEvent::of(event).compare(last, self.facts)?;
@@ -131,17 +131,8 @@ impl<'a, 's> EntityBefore<'a, 's> {
             ..Comparison::new(freshness)
         };
 
-        if freshness == Freshness::Stale(Reason::AlreadyApplied) {
-            // An event is applied only once.
-            // But if it changed no row, there is nothing that a second run could duplicate.
-            //
-            // Example: an update with `no_row = "skip"` finds no row. The application then creates
-            // the row, and an operator replays the event. The event counts as newer, and updates
-            // the row.
-            if self.last_run_changed_nothing()? {
-                comparison.freshness = Freshness::Newer;
-            }
-        } else if let Some(reset_ms) = self.reset_after_arrival_ms()
+        if freshness != Freshness::Stale(Reason::AlreadyApplied)
+            && let Some(reset_ms) = self.reset_after_arrival_ms()
             && self.is_discarded_by_reset(reset_ms)?
         {
             comparison.freshness = Freshness::Stale(Reason::OlderTime);
@@ -164,14 +155,6 @@ impl<'a, 's> EntityBefore<'a, 's> {
             DecisionMode::Forward | DecisionMode::Rewrite(_) => {}
         }
         Ok(comparison)
-    }
-
-    /// Returns whether the event changed no row when it was last applied as its entity's newest
-    /// event.
-    fn last_run_changed_nothing(&self) -> Result<bool> {
-        let attempts = self.facts.attempts(self.event.seq)?;
-        let last_run = attempts.iter().rfind(|attempt| attempt.was_newest);
-        Ok(last_run.is_some_and(|attempt| attempt.reason == Some(Reason::Unchanged)))
     }
 
     /// Returns the time of the entity's last reset, if the event had already arrived by then.

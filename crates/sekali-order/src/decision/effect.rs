@@ -70,6 +70,7 @@ impl<'s> EffectDecision<'s> {
     /// The origins of its rows may then overrule that.
     pub(crate) fn new(plan: &Plan<'s>, comparison: &Comparison) -> Self {
         let reason = match comparison.freshness {
+            Freshness::Stale(Reason::AlreadyApplied) if plan.runs_afresh => None,
             Freshness::Stale(reason) => Some(reason),
             Freshness::Newer => None,
         };
@@ -243,6 +244,14 @@ impl<'s> EffectDecision<'s> {
         Some(format!("{}: {}", self.effect, self.note.as_ref()?))
     }
 
+    /// Records that the effect's writes have left its rows exactly as they were.
+    pub fn leave_rows_equal(&mut self) {
+        if self.runs() {
+            self.columns = None;
+            self.count_rows(0);
+        }
+    }
+
     /// Returns whether a newer event has limited what the effect writes.
     pub fn is_late(&self) -> bool {
         self.reason.is_some() && self.decision != DecisionKind::Unchanged
@@ -304,7 +313,10 @@ impl<'d> AppliedStatus<'d> {
         let first_with = |kind| effects.iter().find(|effect| effect.decision == kind);
 
         if first_with(DecisionKind::Applied).is_some() || is_answered {
-            return Self::new(Status::Processed, comparison.reason());
+            // `already_applied` is kept for a replay that has done nothing.
+            let mut reason = comparison.reason();
+            reason.take_if(|reason| *reason == Reason::AlreadyApplied);
+            return Self::new(Status::Processed, reason);
         }
 
         // An effect had its turn, and found no row to change.

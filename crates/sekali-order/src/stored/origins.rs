@@ -220,6 +220,7 @@ impl Renumbering<'_> {
 }
 
 /// The event that is being applied, compared with the events that its entity's origins refer to.
+#[derive(Clone)]
 pub struct IncomingEvent {
     /// For the index of each of those events, whether the incoming event is newer.
     is_newer: Vec<bool>,
@@ -237,6 +238,11 @@ impl IncomingEvent {
     pub fn overwrites(&self, origin: &usize) -> bool {
         let is_own_value = *origin >= self.index();
         is_own_value || self.is_newer[*origin]
+    }
+
+    /// Lets the event overwrite the values of the event with this index, even if that is not older.
+    pub(crate) fn overrule(&mut self, origin: usize) {
+        self.is_newer[origin] = true;
     }
 }
 

@@ -41,6 +41,7 @@ pub(crate) static SCHEMA: LazyLock<OrderSchema> = LazyLock::new(|| {
             name: name.to_owned(),
             columns: strings(&columns),
             has_opaque_writes: false,
+            has_transitions: false,
             has_several_keys: false,
         });
     }
@@ -222,6 +223,7 @@ impl Sent {
                 action,
                 failure: None,
                 is_found_right: false,
+                runs_afresh: false,
             });
         })
     }

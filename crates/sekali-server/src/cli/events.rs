@@ -55,11 +55,11 @@ pub(crate) enum EventsCommand {
     Redrive(RedriveArgs),
     /// Apply or deliver stored events again (ordering rules and guards still apply)
     ///
-    /// Without --force or --to, it applies only events that failed. A replay does not fill the
-    /// table of a new upsert, so use `sekali rebuild` for that.
+    /// Without --effect, --force or --to, it applies only events that failed. If it fails for a
+    /// finished event, that event stays as it was.
     ///
-    /// Events that arrive after the start are not included. An event is skipped if its body is
-    /// gone, or if it is already queued.
+    /// It leaves out events that arrive after the start, that are queued, or whose bodies are gone.
+    /// It leaves out a dismissed event too, unless you name its id.
     Replay(Box<ReplayArgs>),
     /// Export events with their headers and bodies as JSON lines
     Export(Box<ExportArgs>),

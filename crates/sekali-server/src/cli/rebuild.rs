@@ -22,6 +22,7 @@ use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
 use super::audit;
+use super::confirm::is_agreed;
 
 mod summary;
 
@@ -53,7 +54,7 @@ pub(crate) struct RebuildArgs {
     #[arg(long, conflicts_with_all = ["columns", "into", "dry_run", "ask", "max_changes"])]
     order_only: bool,
     /// Write the rows. A rebuild also overwrites what your application has written to mapped
-    /// columns, so without an option it only prints what would change
+    /// columns, so without this or --ask it only prints what would change
     #[arg(long, conflicts_with_all = ["dry_run", "ask"])]
     yes: bool,
     /// Print what would change, and ask before changing it. It needs a terminal
@@ -103,7 +104,7 @@ impl RebuildArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         ensure!(
             !self.ask || (stdin().is_terminal() && stderr().is_terminal()),
-            "--ask needs a terminal, so nothing was changed; in a script, use --dry-run to see the changes, or --max-changes to limit them"
+            "--ask needs a terminal, so nothing was changed; in a script, use --dry-run to see the changes, or --yes to write them"
         );
 
         let config = self.config.load()?;
@@ -184,9 +185,9 @@ impl RebuildArgs {
 
     /// Returns whether the command would overwrite any row, although nothing in it says so.
     fn is_unconfirmed(&self) -> bool {
-        let is_confirmed = self.yes || self.ask || self.dry_run || self.max_changes.is_some();
+        let is_confirmed = self.yes || self.ask || self.dry_run;
         let is_in_place = self.into.as_ref().is_none_or(|into| *into == self.table);
-        !is_confirmed && is_in_place && matches!(self.scope(), RebuildScope::Rows)
+        !is_confirmed && is_in_place && !self.order_only
     }
 
     fn scope(&self) -> RebuildScope {
@@ -272,11 +273,8 @@ impl RebuildArgs {
         for row in &report.refused.examples {
             output::note(&format!("would be refused and skipped: {row}"));
         }
-        output::note(&format!("Rebuild {}? [y/N]", self.table));
-        let answer = tokio::task::spawn_blocking(|| stdin().lines().next().transpose()).await??;
-        let answer = answer.unwrap_or_default().trim().to_ascii_lowercase();
         ensure!(
-            matches!(&*answer, "y" | "yes"),
+            is_agreed(&format!("Rebuild {}?", self.table)).await?,
             "the rebuild was declined, so nothing was changed"
         );
         Ok(())

@@ -3,10 +3,11 @@
 use clap::{Args, Subcommand};
 use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
-use sekali_model::text::time;
+use sekali_model::text::{or_dash, time};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::actions;
+use sekali_status::reports::replays::fill_outcome;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
@@ -54,13 +55,17 @@ impl ListReplaysArgs {
             status: None,
             limit: self.limit,
         };
-        let replays = store.read(list).await?;
+        let mut replays = store.read(list).await?;
+        for replay in &mut replays {
+            fill_outcome(&store, replay).await?;
+        }
         if self.json {
             output::json(&replays)?;
             return Ok(DONE);
         }
         let head = [
-            "replay", "status", "progress", "replayed", "skipped", "action", "by", "why", "started",
+            "replay", "status", "progress", "replayed", "skipped", "outcome", "action", "by",
+            "why", "started",
         ];
         output::table(&head, replays.iter().map(row).collect());
         Ok(DONE)
@@ -68,9 +73,10 @@ impl ListReplaysArgs {
 }
 
 fn row(replay: &ReplayRow) -> Vec<String> {
-    let action = match &replay.destination {
-        Some(to) => format!("delivers to {to}"),
-        None => "applies".to_owned(),
+    let action = match (&replay.destination, &replay.effects) {
+        (Some(to), _) => format!("delivers to {to}"),
+        (None, Some(names)) => format!("runs {}", names.join(", ")),
+        (None, None) => "applies".to_owned(),
     };
     vec![
         replay.id.clone(),
@@ -78,6 +84,7 @@ fn row(replay: &ReplayRow) -> Vec<String> {
         format!("#{} of #{}", replay.next_seq, replay.end_seq),
         replay.replayed.to_string(),
         replay.passed_over.to_string(),
+        or_dash(replay.outcome.as_ref()),
         action,
         replay.started_by.clone(),
         replay.reason.clone(),

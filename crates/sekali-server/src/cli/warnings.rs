@@ -60,7 +60,7 @@ fn advised(warnings: impl IntoIterator<Item = Warning>) -> Vec<FoundWarning> {
 pub(super) fn advice(code: WarningCode) -> String {
     let step = match code {
         WarningCode::AlwaysNull => {
-            "if the path is wrong, correct it and run `sekali rebuild TABLE --columns NAME`; `sekali events show ID` prints a payload"
+            "if the path is wrong, correct it and run `sekali rebuild TABLE --columns NAME --ask`; `sekali events show ID` prints a payload"
         }
         WarningCode::ListCutShort => {
             "read the whole list from the provider's API, or write the rows from their own events"

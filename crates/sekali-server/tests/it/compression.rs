@@ -192,7 +192,7 @@ fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {
     );
     server
         .start
-        .succeeds(&["events", "replay", "e-1", "--force"]);
+        .succeeds(&["events", "replay", "e-1", "--force", "--yes"]);
     eventually("the event is given up", || {
         reason("webhook_inbox") == "dead_letter|payload_damaged"
     });

@@ -277,7 +277,7 @@ fn undecodable_headers_do_not_count_as_none() {
         &sekali.succeeds(&["rebuild", "people", "--yes"]),
         "keep old values",
     );
-    sekali.succeeds(&["events", "replay", "#1", "--force"]);
+    sekali.succeeds(&["events", "replay", "#1", "--force", "--yes"]);
     eventually("a worker refuses it", || {
         store.query("select status_reason from webhook_inbox") == "payload_damaged"
     });
@@ -326,7 +326,7 @@ fn a_replay_and_a_rebuild_log_a_damaged_attempt() {
         "drop trigger if exists webhook_attempts_append_only;
          update webhook_attempts set decisions = substr(decisions, 2)",
     );
-    let replay = "events replay --source people --force --because test --wait";
+    let replay = "events replay --source people --force --yes --because test --wait";
     server.start.succeeds(&Vec::from_iter(replay.split(' ')));
     eventually("it is logged", || {
         server.log().contains("event.attempt_damaged")

@@ -328,7 +328,11 @@ fn a_replay_passes_nats_deduplication_and_runs_once_if_requested_repeatedly() {
     wait_sent(&server, 1);
     // Keep the server from starting the first replay before the others are requested.
     server.signal("STOP");
-    let replay = |_| server.run(&["events", "replay", "e-0", "--force"]).status;
+    let replay = |_| {
+        server
+            .run(&["events", "replay", "e-0", "--force", "--yes"])
+            .status
+    };
     let mut codes: Vec<_> = at_once(6, replay)
         .into_iter()
         .map(|status| status.code())

@@ -153,6 +153,7 @@ fn with_traces_of_jane(store: &TestStore) -> Server {
         "--entity",
         JANE,
         "--force",
+        "--yes",
         "--because",
         &format!("{JANE} asked"),
         "--wait",
@@ -217,6 +218,7 @@ fn no_table_holds_an_erased_person_and_old_events_stay_out(store: &TestStore) {
         "--source",
         "people",
         "--force",
+        "--yes",
         "--because",
         "a test",
         "--wait",
@@ -518,7 +520,7 @@ fn an_erased_event_stays_the_newest_of_a_shared_row() {
         .start
         .succeeds(&["entities", "erase", "--matching", JANE, "--yes"]);
     assert_eq!(store.query("select count(*) from webhook_payloads"), "1");
-    let replay = "events replay --source people --force --because test --wait";
+    let replay = "events replay --source people --force --yes --because test --wait";
     server.start.succeeds(&Vec::from_iter(replay.split(' ')));
     settle(&store);
     assert_eq!(store.query("select last_name from shops"), "Jane Doe");

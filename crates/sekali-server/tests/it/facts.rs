@@ -55,9 +55,9 @@ fn the_form_of_a_key_is_stored(store: &TestStore) {
     );
 
     for source in ["percent", "scoped"] {
-        server
-            .start
-            .succeeds(&["events", "replay", "k 1", "--source", source, "--force"]);
+        server.start.succeeds(&[
+            "events", "replay", "k 1", "--source", source, "--force", "--yes",
+        ]);
     }
     eventually("both are replayed", || application.asked().len() == 4);
     let mut expected = [

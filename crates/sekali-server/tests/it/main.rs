@@ -53,6 +53,7 @@ mod reconcile;
 mod reference;
 mod released;
 mod reload;
+mod repairs;
 mod requests;
 mod research;
 mod restore;

@@ -247,7 +247,7 @@ fn a_replay_makes_no_forbidden_transition() {
     send(&server, &payment("e1", "o-1", "EXPIRED"));
     send(&server, &payment("e2", "o-1", "SUCCESS"));
     assert_eq!(shop(&server), ["EXPIRED PENDING", "10"]);
-    let replayed = server.run(&["events", "replay", "e2", "--force"]);
+    let replayed = server.run(&["events", "replay", "e2", "--force", "--yes"]);
     assert!(replayed.status.success(), "{replayed:?}");
     let attempts = "select count(*) from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
         where i.event_id = 'e2' and a.status = 'ignored_transition'";

@@ -181,7 +181,7 @@ fn a_resend_after_a_restore_has_the_same_message_id_and_a_replay_a_new_one() {
     for lines in [8, 10] {
         server
             .start
-            .succeeds(&["events", "replay", "e-0", "--force"]);
+            .succeeds(&["events", "replay", "e-0", "--force", "--yes"]);
         assert_eq!(distinct_ids(lines), lines - 2);
     }
 }

@@ -153,7 +153,7 @@ fn commands(db: &RoleDatabase) {
     for (arguments, says) in [
         (&["events", "list"][..], "e-2"),
         (&["events", "show", "e-1"], "duplicate"),
-        (&["events", "replay", "e-2", "--force"], ""),
+        (&["events", "replay", "e-2", "--force", "--yes"], ""),
         (
             &[
                 "events",
@@ -161,6 +161,7 @@ fn commands(db: &RoleDatabase) {
                 "--id",
                 "e-2",
                 "--force",
+                "--yes",
                 "--because",
                 "a test",
             ],
@@ -171,7 +172,7 @@ fn commands(db: &RoleDatabase) {
         (&["reload"], "loaded the file"),
         (&["refusals", "list"], "signature"),
         (&["events", "list", "--key", "o"], "e-2"),
-        (&["events", "accept", "e-1", "--variant", "1"], ""),
+        (&["events", "accept", "e-1", "--variant", "1", "--yes"], ""),
         (&["entities", "show", "orders", "", "o"], "e-2"),
         (&["entities", "reset", "orders", "", "o", "--yes"], ""),
     ] {
@@ -217,7 +218,7 @@ fn keeps(db: &RoleDatabase) {
             "{table}"
         );
     }
-    let (code, said) = ran(&keeper, &["events", "replay", "e-2", "--force"]);
+    let (code, said) = ran(&keeper, &["events", "replay", "e-2", "--force", "--yes"]);
     assert_ne!(code, Some(0), "{said}");
     let again = hook("e-2", order("e-2", 1, "new")).send(&server).says();
     assert_eq!(again, "200 duplicate", "the key stays");

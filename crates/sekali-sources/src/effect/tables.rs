@@ -53,6 +53,10 @@ fn ordered_table(name: &str, effects: &[Effect]) -> OrderedTable {
         name: name.to_owned(),
         columns: ordered_columns(name, effects.iter()),
         has_opaque_writes: effects.iter().any(is_opaque),
+        has_transitions: effects
+            .iter()
+            .filter_map(|effect| effect.transition()?.key.as_ref())
+            .any(|key| key.table() == name),
         has_several_keys: shapes.len() > 1,
     }
 }

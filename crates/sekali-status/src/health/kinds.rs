@@ -902,7 +902,7 @@ problems! {
         remedy: "Look at a new event with `sekali events show ID --body`. Correct the path in the \
             effect, or list the new path as a fallback, as in `[\"/data/object/email\", \
             \"/data/object/mail\"]`. Run `sekali reload`, and then correct the rows with `sekali \
-            rebuild TABLE --columns NAME`.\n\n\
+            rebuild TABLE --columns NAME --ask`.\n\n\
             If the field is simply optional, run `sekali sources dismiss SOURCE field_missing`. \
             Sekali then stops reporting the currently missing fields for those event types.",
         rule: "Sekali tracks each field separately for each event type. The problem begins if a \

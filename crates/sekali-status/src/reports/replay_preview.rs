@@ -1,96 +1,186 @@
-//! Counts the events that a replay would run, using the same rules as the replay itself.
+//! Counts what a replay would do, using the same rules as the replay itself.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::stored::would_deliver;
+use sekali_engine::store::replays::{EffectRun, Omission};
 use sekali_engine::store::{
-    ChooseReplayed, EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast,
+    ChooseReplayed, EventFilter, FindSpan, NextEvents, ReadPast, ReplayScope,
 };
+use sekali_model::text::counted;
 use sekali_sources::Sources;
 
-/// Counting stops after this time.
-const BUDGET: Duration = Duration::from_secs(10);
-/// The most events per step, for a replay that applies events.
-const APPLY_LEN: usize = 5_000;
-/// The most events per step, for a replay to a destination.
-/// It is lower because planning messages needs the bodies.
-const DELIVER_LEN: usize = 200;
+/// The most events whose histories one query reads.
+const BATCH_LEN: usize = 1_000;
+
+/// For how many events a replay would run one effect or forward.
+#[derive(Clone, Debug, Default)]
+pub struct EffectCount {
+    /// The name by which a replay chooses it.
+    pub name: String,
+    /// Whether it adds, sends or calls a handler.
+    pub needs_confirmation: bool,
+    /// How many events it handles.
+    pub events: usize,
+    /// For how many of them it has not run yet.
+    pub lacking: usize,
+    /// For how many of them it would add, send or call a second time.
+    pub repeats: usize,
+}
 
 /// What a replay would do if it ran now.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
+#[derive(Clone, Debug, Default)]
 pub struct ReplayPreview {
-    /// How many events it would apply or deliver.
+    /// How many events it would queue.
     pub replayed: usize,
-    /// How many matching events it would skip.
-    pub skipped: usize,
+    /// How many matching events it would leave out, by the reason.
+    pub left_out: BTreeMap<Omission, usize>,
+    /// What it would run, in the order of the configuration.
+    pub effects: Vec<EffectCount>,
     /// The sequence number at which it would end (exclusive).
     pub end_seq: i64,
-    /// Whether counting took too long and stopped early.
-    pub is_cut: bool,
 }
 
 impl ReplayPreview {
-    /// Counts the events. The last three arguments are those of `StartReplay`.
-    pub async fn read(
+    /// Counts the events below `end_seq` that match a filter.
+    pub async fn of_filter(
         store: &Store,
         sources: &Sources,
         filter: &EventFilter,
-        destination: Option<&str>,
-        force: bool,
+        scope: &ReplayScope,
+        end_seq: i64,
     ) -> Result<Self> {
-        let (mut from, end_seq) = store
-            .read(FindSpan {
-                filter: filter.clone(),
-            })
-            .await?;
+        let span = FindSpan {
+            filter: filter.clone(),
+        };
+        let (mut from, end_of_span) = store.read(span).await?;
 
         let mut preview = Self {
-            end_seq,
+            end_seq: end_seq.min(end_of_span),
             ..Self::default()
         };
-        let began = Instant::now();
-        let limit = destination.map_or(APPLY_LEN, |_| DELIVER_LEN);
-        while from < end_seq && began.elapsed() < BUDGET {
-            let (seqs, next) = store
-                .read(NextEvents {
-                    filter: filter.clone(),
-                    from,
-                    below: end_seq,
-                    limit,
-                })
-                .await?;
-
-            let (replayed, read_len) = match destination {
-                None => {
-                    let redrive = store
-                        .read(ChooseReplayed::new(&seqs, filter, force))
-                        .await?;
-                    let eligible = FindRedrivable::new(&redrive.seqs, redrive.force);
-                    let chosen = store.read(eligible).await?;
-                    (chosen.len(), seqs.len())
-                }
-                Some(to) => {
-                    let (events, read_len) = store.read(ReadPast { seqs: seqs.clone() }).await?;
-                    (
-                        events
-                            .into_iter()
-                            .map(|past| would_deliver(sources, past, to))
-                            .filter(|is_delivered| *is_delivered)
-                            .count(),
-                        read_len,
-                    )
-                }
+        while from < preview.end_seq {
+            let next = NextEvents {
+                filter: filter.clone(),
+                from,
+                below: preview.end_seq,
+                limit: BATCH_LEN,
             };
+            let seqs;
+            (seqs, from) = store.read(next).await?;
+            let choose = ChooseReplayed {
+                seqs,
+                filter: Some(filter.clone()),
+                scope: scope.clone(),
+                may_repeat: true,
+                sources: sources.clone(),
+            };
+            preview.add(store, choose).await?;
+        }
+        Ok(preview)
+    }
 
-            preview.replayed += replayed;
-            preview.skipped += read_len - replayed;
-            from = seqs.get(read_len).copied().unwrap_or(next);
+    /// Counts the events that `choose` lists, which are in ascending order.
+    pub async fn of_events(store: &Store, choose: &ChooseReplayed) -> Result<Self> {
+        let mut preview = Self {
+            end_seq: choose.seqs.last().map_or(0, |last| last + 1),
+            ..Self::default()
+        };
+        for seqs in choose.seqs.chunks(BATCH_LEN) {
+            let batch = ChooseReplayed {
+                seqs: seqs.to_vec(),
+                filter: choose.filter.clone(),
+                scope: choose.scope.clone(),
+                may_repeat: true,
+                sources: choose.sources.clone(),
+            };
+            preview.add(store, batch).await?;
+        }
+        Ok(preview)
+    }
+
+    /// Returns how many events match, whether they would be queued or not.
+    pub fn total(&self) -> usize {
+        self.replayed + self.left_out.values().sum::<usize>()
+    }
+
+    /// Leaves out the effects that are not among these.
+    pub fn keep_only(&mut self, names: &[String]) {
+        self.effects.retain(|effect| names.contains(&effect.name));
+    }
+
+    /// Returns whether an effect would add, send or call a handler a second time.
+    pub fn has_repeats(&self) -> bool {
+        self.effects.iter().any(|effect| effect.repeats > 0)
+    }
+
+    /// Lists what would be repeated, such as "insert ledger, for 15 events".
+    pub fn repeats(&self) -> Vec<String> {
+        let repeated = self.effects.iter().filter(|effect| effect.repeats > 0);
+        repeated
+            .map(|effect| format!("{}, for {}", effect.name, counted(effect.repeats, "event")))
+            .collect()
+    }
+
+    /// Lists what would be left out, such as "2 events: dismissed".
+    pub fn omissions(&self) -> Vec<String> {
+        let left_out = self.left_out.iter();
+        left_out
+            .map(|(why, count)| format!("{}: {}", counted(count, "event"), why.words()))
+            .collect()
+    }
+
+    async fn add(&mut self, store: &Store, choose: ChooseReplayed) -> Result<()> {
+        let mut chosen = Vec::new();
+        for choice in store.read(choose.clone()).await? {
+            match choice.effects {
+                Ok(effects) => {
+                    chosen.push(choice.seq);
+                    self.add_effects(&effects);
+                }
+                Err(why) => *self.left_out.entry(why).or_default() += 1,
+            }
         }
 
-        preview.is_cut = from < end_seq;
-        Ok(preview)
+        let Some(to) = choose.scope.destination() else {
+            self.replayed += chosen.len();
+            return Ok(());
+        };
+        while !chosen.is_empty() {
+            let seqs = chosen.clone();
+            let (events, read_len) = store.read(ReadPast { seqs }).await?;
+            chosen.drain(..read_len);
+            for event in events {
+                if would_deliver(&choose.sources, event, to) {
+                    self.replayed += 1;
+                } else {
+                    *self.left_out.entry(Omission::Unmatched).or_default() += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts one event's effects. Those that share a name count as one.
+    fn add_effects(&mut self, runs: &[EffectRun]) {
+        for run in runs {
+            if self.effects.iter().all(|known| known.name != run.name) {
+                self.effects.push(EffectCount {
+                    name: run.name.clone(),
+                    ..EffectCount::default()
+                });
+            }
+        }
+
+        for count in &mut self.effects {
+            let namesakes = || runs.iter().filter(|run| run.name == count.name);
+            let has = |test: fn(&EffectRun) -> bool| usize::from(namesakes().any(test));
+            count.needs_confirmation |= namesakes().any(|run| run.needs_confirmation);
+            count.events += has(|_| true);
+            count.lacking += has(|run| run.is_lacking);
+            count.repeats += has(|run| run.is_repeat);
+        }
     }
 }

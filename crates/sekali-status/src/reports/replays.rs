@@ -1,9 +1,9 @@
 //! Lists replays.
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::ReplayRow;
+use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::replays::SELECT_REPLAYS;
+use sekali_engine::store::{BulkOutcome, ReadReplayOutcome, ReplayRow};
 
 /// Lists one page of replays, the newest first.
 #[derive(Clone, Debug)]
@@ -60,4 +60,13 @@ impl Transaction for ShowReplay {
                 name: self.0.clone(),
             })
     }
+}
+
+/// Sets the outcome of a replay whose events have all ended, if no worker has stored it yet.
+pub async fn fill_outcome(store: &Store, replay: &mut ReplayRow) -> Result<()> {
+    if replay.ended_at.is_some() && replay.outcome.is_none() {
+        let outcome = store.read(ReadReplayOutcome(replay.clone())).await?;
+        replay.outcome = Some(outcome).filter(BulkOutcome::is_final);
+    }
+    Ok(())
 }

@@ -1,4 +1,5 @@
-//! Computes the result of each event: done, nothing to do, late, waiting, retrying or failed.
+//! Computes the result of each event: done, nothing to do, late, dismissed, waiting, retrying or
+//! failed.
 //!
 //! An event's stored status covers only its apply transaction, so it is `processed` even while its
 //! handlers still fail. The result also covers what came after. It is never stored, so operators'
@@ -45,6 +46,7 @@ pub enum ResultKind {
     Done,
     NothingToDo,
     Late,
+    Dismissed,
     #[default]
     Waiting,
     Retrying,
@@ -53,10 +55,11 @@ pub enum ResultKind {
 
 impl ResultKind {
     /// All results.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Done,
         Self::NothingToDo,
         Self::Late,
+        Self::Dismissed,
         Self::Waiting,
         Self::Retrying,
         Self::Failed,
@@ -76,6 +79,7 @@ impl ResultKind {
             Self::Done => "done",
             Self::NothingToDo => "nothing to do",
             Self::Late => "late",
+            Self::Dismissed => "dismissed",
             Self::Waiting => "waiting",
             Self::Retrying => "retrying",
             Self::Failed => "failed",
@@ -90,12 +94,15 @@ impl ResultKind {
                  part of its work is left."
             }
             Self::NothingToDo => {
-                "No effect or handler matches the event, or the event changed nothing, or an \
-                 operator has dismissed the part that failed."
+                "No effect or handler matches the event, or the event changed nothing."
             }
             Self::Late => {
                 "The event wrote nothing, because newer events had already written everything that \
                  it would have written, or because its row had moved past the state that it reports."
+            }
+            Self::Dismissed => {
+                "A part of the work has failed, and an operator has given up on it. Other parts may \
+                 have succeeded."
             }
             Self::Waiting => "A part of the work is queued, or waits for something that it needs.",
             Self::Retrying => "A part of the work has failed, and Sekali will retry it.",
@@ -120,6 +127,10 @@ impl ResultKind {
             Self::Late => {
                 "Usually nothing, because your rows have the newer values. But if `sekali status` \
                  reports `transition_ignored`, a payment or a refund may be missing."
+            }
+            Self::Dismissed => {
+                "`sekali events show ID` says who dismissed it, and why. A replay leaves it out, \
+                 unless you name its id."
             }
             Self::Waiting => "`sekali events show ID` says what it waits for.",
             Self::Retrying => "`sekali events show ID` prints the last error.",

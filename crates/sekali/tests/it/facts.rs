@@ -1,6 +1,5 @@
 //! Each fact about an event has a column.
 
-use sekali_engine::store::Redrive;
 use sekali_model::event::Delivery;
 use sekali_model::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
 use sekali_model::reason::Outcome;
@@ -9,9 +8,9 @@ use sekali_repair::import_keys::{ImportKeys, ImportedKey};
 use sekali_repair::messages::RetryMessages;
 use sekali_repair::prune::{Cursor, Prune, Retention};
 use sekali_repair::rebuild::Rebuild;
+use sekali_repair::retry::RetryReceipt;
 use sekali_sources::Sources;
 use sekali_sources::outbox::{Answer, Message};
-use sekali_status::reports::RetryReceipt;
 
 use crate::outbox::{FakePublisher, accept_all, delivering_source, destination, rig, sent};
 use crate::support::{Rig, docs, sources, titled, update};
@@ -120,12 +119,7 @@ async fn an_event_that_may_only_write_rows_never_sends_a_message() {
     assert_eq!(rig.column("select event from docs").await, "listed");
 
     // A replay reads the event back from the database, and would send its message again.
-    let replay = Redrive {
-        seqs: vec![seq],
-        force: true,
-        note: None,
-    };
-    rig.engine.store().write(replay).await.unwrap();
+    rig.redrive(vec![seq], true).await;
     rig.engine.wake();
     sent(&rig).await;
 
@@ -164,7 +158,7 @@ async fn the_note_of_a_retry_is_no_attempt_to_send() {
     let sends = rig.story("e").await.sends;
     let attempts: Vec<i64> = sends.iter().map(|send| send.attempt).collect();
     assert_eq!(attempts, [1, 2, 3, 1, 2, 3]);
-    let outcome = store.read(receipt).await.unwrap();
+    let outcome = store.read(receipt.outcome()).await.unwrap();
     assert_eq!((outcome.failed, outcome.unknown), (1, 0));
 
     store.write(Erase { seq }).await.unwrap();

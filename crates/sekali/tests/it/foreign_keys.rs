@@ -97,7 +97,6 @@ async fn the_backoff_doubles_up_to_a_minute_and_ends_after_a_day() {
     // A redrive restarts the waiting period.
     let redrive = sekali_engine::store::Redrive {
         seqs: vec![seq],
-        force: false,
         note: None,
     };
     rig.engine.store().write(redrive).await.unwrap();

@@ -4,25 +4,17 @@
 use std::collections::HashMap;
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::store::Redrive;
 use sekali_model::event::Delivery;
 use sekali_model::reason::Outcome;
 use sekali_repair::corrections::{AcceptVariant, Erase};
 use sekali_repair::prune::{Cursor, Prune, Pruned, Retention};
 use sekali_status::reports::{DatabaseWarning, ReadDatabaseWarnings};
 
-use super::support::{Options, Rig, docs, source, sources, titled, update};
+use super::support::{Options, Rig, docs, requeue, source, sources, titled, update};
 
 async fn redrive(rig: &Rig, id: &str, force: bool) -> Result<usize> {
     let seqs = vec![rig.event(id).await.seq];
-    rig.engine
-        .store()
-        .write(Redrive {
-            seqs,
-            force,
-            note: None,
-        })
-        .await
+    requeue(rig.engine.store(), rig.engine.sources(), seqs, force).await
 }
 
 pub(super) fn conflict<T: std::fmt::Debug>(result: Result<T>) -> String {
@@ -277,6 +269,8 @@ async fn an_accepted_variant_is_a_new_event_and_wins_the_tie() {
         delivery.event.event_id = name.clone();
         delivery.event.position.event_id = name.clone();
         AcceptVariant {
+            effects: None,
+            note: "a test".to_owned(),
             id: variant.id,
             event: Box::new(delivery),
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use sekali_db::error::{Error, Result};
-use sekali_engine::store::Redrive;
 use sekali_model::retry::Retry;
 use sekali_repair::corrections::Erase;
 use sekali_repair::messages::{ChangeMessages, MessageAction};
@@ -143,12 +142,7 @@ async fn an_event_is_delivered_once_it_is_applied() {
     assert!(publisher.taken()[1].is_stale);
     // A forced redrive creates a new message.
     let seqs = vec![rig.event("e").await.seq];
-    let again = Redrive {
-        seqs,
-        force: true,
-        note: None,
-    };
-    rig.engine.store().write(again).await.unwrap();
+    rig.redrive(seqs, true).await;
     rig.engine.wake();
     sent(&rig).await;
     assert_ne!(publisher.taken()[2].id, message.id);

@@ -114,6 +114,8 @@ async fn a_variant_of_a_former_id_counts_once_if_it_is_both_accepted_and_sent_ag
                     rig.engine
                         .store()
                         .write(AcceptVariant {
+                            effects: None,
+                            note: "a test".to_owned(),
                             id: variant.id,
                             event,
                         })

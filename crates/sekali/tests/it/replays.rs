@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::error::Error;
 use sekali_engine::engine::{Engine, EngineOptions};
-use sekali_engine::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow};
+use sekali_engine::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow, ReplayScope};
 use sekali_model::limits::Limits;
 use sekali_model::reason::ReplayStatus;
 use sekali_repair::replays::StartReplay;
@@ -19,8 +19,10 @@ fn replay(filter: EventFilter) -> StartReplay {
     StartReplay {
         filter,
         payload_filter: None,
-        destination: None,
-        force: true,
+        scope: ReplayScope::AllEffects,
+        may_repeat: true,
+        end_seq: i64::MAX,
+        total: 0,
         per_second: 100_000,
         started_by: "ana".into(),
         reason: "the table was lost".into(),
@@ -97,7 +99,7 @@ async fn finished_events_are_skipped_without_force() {
     rig.settled("dead", "dead_letter").await;
     rig.script("drop trigger broken").await.unwrap();
     let careful = StartReplay {
-        force: false,
+        scope: ReplayScope::Failed,
         ..replay(EventFilter::default())
     };
     let id = start(&rig, careful).await;
@@ -130,7 +132,7 @@ async fn a_replay_to_a_destination_delivers_past_events_in_order() {
     let before: BTreeSet<String> = publisher.taken().into_iter().map(|one| one.id).collect();
     assert_eq!(before.len(), 10);
     let redelivery = StartReplay {
-        destination: Some("there".into()),
+        scope: ReplayScope::Destination("there".into()),
         payload_filter: Some(".title != \"no\"".into()),
         ..replay(EventFilter::default())
     };

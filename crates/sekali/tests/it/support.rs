@@ -8,6 +8,7 @@ use sekali_db::error::Result;
 use sekali_db::{Database, Pooler, Setup, Store, StoreSettings};
 use sekali_engine::engine::{Engine, EngineOptions};
 use sekali_engine::store::Redrive;
+use sekali_engine::store::replays::{ChooseReplayed, ReplayNamed, ReplayScope};
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_model::observer::Observer;
@@ -390,12 +391,8 @@ impl Rig {
 
     /// Queues events again. With `force`, also those that are finished.
     pub(crate) async fn redrive(&self, seqs: Vec<i64>, force: bool) {
-        let redrive = Redrive {
-            seqs,
-            force,
-            note: None,
-        };
-        self.engine.store().write(redrive).await.unwrap();
+        let (store, sources) = (self.engine.store(), self.engine.sources());
+        requeue(store, sources, seqs, force).await.unwrap();
         self.engine.wake();
     }
 
@@ -476,4 +473,25 @@ pub(crate) fn is_pooled() -> bool {
 fn accept_all() -> Accepted {
     let codes = Vec::from_iter(WarningCode::ALL.iter().map(ToString::to_string));
     Accepted::parse(codes.iter().map(String::as_str)).unwrap()
+}
+
+/// Queues events again, and returns their number. With `force`, also those that are finished.
+pub(crate) async fn requeue(
+    store: &sekali_db::Store,
+    sources: &Sources,
+    seqs: Vec<i64>,
+    force: bool,
+) -> sekali_db::error::Result<usize> {
+    if !force {
+        return store.write(Redrive { seqs, note: None }).await;
+    }
+    let choose = ChooseReplayed {
+        seqs,
+        filter: None,
+        scope: ReplayScope::AllEffects,
+        may_repeat: true,
+        sources: sources.clone(),
+    };
+    let note = "a test".to_owned();
+    store.write(ReplayNamed { choose, note }).await
 }

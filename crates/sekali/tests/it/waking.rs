@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use sekali_engine::engine::{Engine, EngineOptions};
-use sekali_engine::store::Redrive;
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_sources::Sources;
@@ -138,15 +137,8 @@ async fn a_command_reaches_the_workers() {
     rig.steps.idle().await;
 
     let seqs = vec![rig.event("e").await.seq];
-    rig.engine
-        .store()
-        .write(Redrive {
-            seqs,
-            force: true,
-            note: None,
-        })
-        .await
-        .unwrap();
+    let replay = crate::support::requeue(rig.engine.store(), rig.engine.sources(), seqs, true);
+    replay.await.unwrap();
     rig.drain().await;
     assert_eq!(rig.status_and_reason("e").await.1, "already_applied");
 }

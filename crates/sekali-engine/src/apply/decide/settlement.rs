@@ -162,6 +162,7 @@ fn processed(matched: &MatchedEvent) -> StatusUpdate {
         message: None,
         next_attempt_at_ms: None,
         attempts: matched.event.attempt,
+        replay: matched.replay(),
     }
 }
 

@@ -89,6 +89,7 @@ pub(super) async fn describe<'s>(
             is_found_right: effect
                 .key()
                 .is_some_and(|key| right_tables.contains(key.table())),
+            runs_afresh: matched.event.runs_afresh(effect.name()),
         });
     }
 

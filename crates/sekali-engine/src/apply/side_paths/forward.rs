@@ -12,7 +12,7 @@ use sekali_db::Transaction as _;
 use sekali_model::error::{Failure, chain};
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::reason::Reason;
-use sekali_sources::app::AppAnswer;
+use sekali_sources::app::{AppAnswer, FORWARD};
 use sekali_sources::forward::{Forward, Forwarder, forward_failed, judge};
 
 use crate::apply::prepare::MatchedEvent;
@@ -136,6 +136,9 @@ impl Worker {
             None => {}
         }
 
+        if !matched.event.is_chosen(FORWARD) {
+            return Ok(matched);
+        }
         let (Some(forward), Some(payload)) = (&source.forward, matched.payload.clone()) else {
             return Ok(matched);
         };

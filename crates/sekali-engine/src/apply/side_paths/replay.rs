@@ -5,7 +5,7 @@
 //! and guards still hold. Messages to deliver are planned here as if the event had just arrived,
 //! and do not touch the user's tables.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,8 +23,9 @@ use crate::apply::worker::Worker;
 use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned_messages};
 use crate::queue::wake::WakeSignal;
 use crate::store::{
-    ChangeReplay, ChooseReplayed, EventFilter, ListReplays, NextEvents, ReadPast, ReplayProgress,
-    ReplayRow, UnleasedEvent, advance_replay, count_replayed, deliver_again,
+    ChangeReplay, ChooseReplayed, ListEndingReplays, ListReplays, NextEvents, ReadPast,
+    ReadReplayOutcome, ReplayProgress, ReplayRow, StoreOutcome, UnleasedEvent, advance_replay,
+    count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -35,13 +36,22 @@ const MAX_BATCH_LEN: i64 = 200;
 const BATCH_BUDGET: Duration = Duration::from_secs(1);
 /// The maximum number of replays that run at once. The others wait.
 const MAX_CONCURRENT_REPLAYS: i64 = 16;
+/// The bounds of the pause between two looks at a replay whose last events have not ended.
+/// Within them, the pause is as long as the wait has been, since a paused destination may take days.
+const MIN_OUTCOME_PAUSE: Duration = Duration::from_millis(250);
+const MAX_OUTCOME_PAUSE: Duration = Duration::from_secs(600);
 
 impl Worker {
     /// Runs replays until the stop signal.
     pub(crate) async fn replay(self, wake: WakeSignal) {
         let mut stop = self.claims.stop.clone();
+        let mut next_looks = HashMap::new();
         while !*stop.borrow() {
-            let pause = self.advance_replays().await;
+            let mut pause = self.advance_replays().await;
+            match self.store_outcomes(&mut next_looks).await {
+                Ok(next_look) => pause = pause.min(next_look),
+                Err(error) => self.claims.store_failed(StoreOutcome::STEP, &error),
+            }
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = wake.wait() => {}
@@ -85,6 +95,39 @@ impl Worker {
         pause
     }
 
+    /// Stores the outcome of each replay whose events have all ended.
+    /// Returns the time until it has to look at one of the others again.
+    ///
+    /// `next_looks` has that time for each of those, by the replay's id.
+    async fn store_outcomes(&self, next_looks: &mut HashMap<String, Instant>) -> Result<Duration> {
+        let store = &self.claims.store;
+        let replays = store.read(ListEndingReplays).await?;
+        next_looks.retain(|id, _| replays.iter().any(|replay| replay.id == *id));
+
+        for replay in replays {
+            let id = replay.id.clone();
+            if next_looks.get(&id).is_some_and(|at| *at > Instant::now()) {
+                continue;
+            }
+
+            let waited_ms = self.clock.now_ms() - replay.ended_at.unwrap_or_default();
+            let waited = Duration::from_millis(waited_ms.try_into().unwrap_or(0));
+            let pause = waited.clamp(MIN_OUTCOME_PAUSE, MAX_OUTCOME_PAUSE);
+            next_looks.insert(id.clone(), Instant::now() + pause);
+
+            let outcome = store.read(ReadReplayOutcome(replay)).await?;
+            if outcome.is_final() {
+                next_looks.remove(&id);
+                store.write(StoreOutcome { id, outcome }).await?;
+            }
+        }
+
+        let first = next_looks.values().min();
+        Ok(first.map_or(Duration::MAX, |at| {
+            at.saturating_duration_since(Instant::now())
+        }))
+    }
+
     /// Runs the next batch of a replay. Returns how long to pause.
     async fn advance_replay(&self, replay: &ReplayRow) -> Result<Duration> {
         if replay.has_unreadable_filter() {
@@ -104,11 +147,8 @@ impl Worker {
         if wait_ms > 0 {
             return Ok(Duration::from_millis(wait_ms.unsigned_abs()));
         }
-        if let Some(to) = &replay.destination
-            && !self.delivers_to(to)
-        {
-            // A node with an older configuration would find nothing to deliver and skip every
-            // event.
+        if !self.can_run(replay) {
+            // A node with an older configuration would find nothing to do, and skip every event.
             return Ok(self.claims.limits.poll);
         }
 
@@ -122,10 +162,24 @@ impl Worker {
         };
         let store = &self.claims.store;
         let (seqs, mut next_seq) = store.read(next_events).await?;
+        let choose = ChooseReplayed {
+            seqs: seqs.clone(),
+            filter: Some(replay.filter.clone()),
+            scope: replay.scope(),
+            may_repeat: replay.may_repeat,
+            sources: self.sources.clone(),
+        };
 
         let mut skipped = 0;
         let needs_bodies = replay.destination.is_some() || replay.payload_filter.is_some();
         let action = if needs_bodies {
+            let mut unsent = HashSet::new();
+            if replay.destination.is_some() {
+                let choices = store.read(choose.clone()).await?;
+                let left_out = choices.iter().filter(|choice| choice.effects.is_err());
+                unsent.extend(left_out.map(|choice| choice.seq));
+            }
+
             // The events that do not fit into this read are left for the following batch.
             let read = ReadPast { seqs: seqs.clone() };
             let (events, read_count) = self.claims.store.read(read).await?;
@@ -142,7 +196,7 @@ impl Worker {
                     None
                 }
             });
-            let action = self.select_events(replay, events_in_time, &mut skipped)?;
+            let action = self.select_events(replay, events_in_time, &unsent, &mut skipped)?;
             if let Some(first_unreached) = events.next() {
                 next_seq = first_unreached.event.seq;
             }
@@ -166,10 +220,8 @@ impl Worker {
             progress: progress.clone(),
             action,
             skipped,
-            filter: replay.filter.clone(),
-            force: replay.force,
+            choose,
             note: replay.note(),
-            sources: self.sources.clone(),
             in_order: self.in_order.clone(),
         };
         let has_advanced = self.claims.store.write(batch).await?;
@@ -190,23 +242,31 @@ impl Worker {
         Ok(Duration::from_millis(pause_ms.try_into().unwrap_or(0)))
     }
 
-    /// Returns whether any source delivers to this destination.
-    fn delivers_to(&self, to: &str) -> bool {
-        self.sources
-            .iter()
-            .flat_map(|source| &source.effects)
-            .any(|effect| effect.destination() == Some(to))
+    /// Returns whether this node's configuration has the replay's destination and effects.
+    fn can_run(&self, replay: &ReplayRow) -> bool {
+        let sources = || self.sources.iter();
+        let delivers_to = |to: &String| {
+            let mut effects = sources().flat_map(|source| &source.effects);
+            effects.any(|effect| effect.destination() == Some(to))
+        };
+        let has_effect = |name: &String| {
+            let mut names = sources().flat_map(|source| source.replayable_names(None));
+            names.any(|own| own == name)
+        };
+        replay.destination.iter().all(delivers_to)
+            && replay.effects.iter().flatten().all(has_effect)
     }
 
     /// Selects the events that match the payload filter, and plans their messages if the replay has
     /// a destination.
     ///
-    /// Adds to `skipped` the events that are damaged, fail the filter with an error, or have
-    /// nothing to deliver.
+    /// Adds to `skipped` the events that are damaged, fail the filter with an error, have nothing
+    /// to deliver, or are among the `unsent` ones that the replay leaves out.
     fn select_events(
         &self,
         replay: &ReplayRow,
         events: impl Iterator<Item = UnleasedEvent>,
+        unsent: &HashSet<i64>,
         skipped: &mut usize,
     ) -> Result<ReplayAction> {
         let filter = replay
@@ -228,6 +288,7 @@ impl Worker {
 
             match (is_match, &replay.destination) {
                 (Ok(false), _) => {}
+                (Ok(true), _) if unsent.contains(&event.seq) => *skipped += 1,
                 (Ok(true), None) => seqs.push(event.seq),
                 (Ok(true), Some(to)) => match plan_delivery(&self.sources, past, to) {
                     Some(messages) => planned.push(messages),
@@ -391,10 +452,9 @@ struct ReplayBatch {
     action: ReplayAction,
     /// How many events were skipped during selection.
     skipped: usize,
-    filter: EventFilter,
-    force: bool,
+    /// Decides what runs for the events to apply.
+    choose: ChooseReplayed,
     note: String,
-    sources: Sources,
     in_order: Arc<HashSet<Arc<str>>>,
 }
 
@@ -418,7 +478,7 @@ impl Transaction for ReplayBatch {
         let (replayed, refused) = match &self.action {
             ReplayAction::Apply(seqs) => self.apply(conn, seqs).await?,
             ReplayAction::Deliver { to, events } => {
-                let messages = messages_for(conn, &self.sources, events, to, now).await?;
+                let messages = messages_for(conn, &self.choose.sources, events, to, now).await?;
                 let messages = messages.rows(&self.in_order);
                 let statuses: Vec<_> = events
                     .iter()
@@ -436,11 +496,11 @@ impl Transaction for ReplayBatch {
 impl ReplayBatch {
     /// Queues events to be applied again. Returns how many were queued and how many were refused.
     async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
-        let choose = ChooseReplayed::new(seqs, &self.filter, self.force);
-        let queued = match choose.queue(conn, &self.note).await {
-            Err(Error::Conflict { .. }) => 0,
-            queued => queued?,
+        let choose = ChooseReplayed {
+            seqs: seqs.to_vec(),
+            ..self.choose.clone()
         };
+        let queued = choose.queue(conn, &self.note).await?;
         Ok((queued, seqs.len() - queued))
     }
 }

@@ -11,6 +11,9 @@
 //! | a row is still missing after `wait_for_row`   | `dead_letter` | yes                |
 //! | the event is held for a table or a lock       | `received`    | no                 |
 //! | preempted within a minute of its arrival      | `received`    | no                 |
+//!
+//! The replay of a finished event is not retried. If it fails, the event gets its earlier state
+//! back, and only the attempt's row shows the failure.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
@@ -21,6 +24,7 @@ use sekali_model::error::Failure;
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason, Status};
+use sekali_model::replayed::ReplayExtent;
 use sekali_model::retry::{Retry, pause_before_next_check};
 
 use super::{Worker, settled};
@@ -30,7 +34,8 @@ use crate::apply::schema_checks::{HoldCause, HoldDecision};
 use crate::queue::claims::lock_leases;
 use crate::store::row_keys::RowKeyEntry;
 use crate::store::{
-    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, StatusUpdate, stall_message,
+    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, RunningReplay, StatusUpdate,
+    stall_message,
 };
 
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
@@ -335,12 +340,23 @@ impl Worker {
         let now_ms = self.clock.now_ms();
         let source = self.sources.get(&event.source);
         let NextState {
-            status,
+            mut status,
             reason,
             detail,
-            next_attempt_in,
+            mut next_attempt_in,
             refunds_attempt,
         } = next_state;
+
+        // While a finished event waited for a retry, it would look like one that was never booked.
+        if event.before_replay.is_some() && status == Status::Failed {
+            status = Status::DeadLetter;
+            next_attempt_in = None;
+        }
+        let replay = event.before_replay.clone().map(|before| RunningReplay {
+            before,
+            extent: ReplayExtent::All,
+        });
+
         let message = event.private.to_stored(message);
         let to_ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
 
@@ -373,6 +389,7 @@ impl Worker {
             message: Some(message),
             next_attempt_at_ms: None,
             attempts: event.attempt - i64::from(refunds_attempt),
+            replay,
         };
 
         // If a synchronous delivery waits for the event, its answer is recorded too.

@@ -411,9 +411,19 @@ pub(crate) async fn forced_replay(
     }
 
     let attempts = read_attempts(conn, event.seq).await?;
-    let Some(forced) = attempts.iter().rposition(PastAttempt::is_forced_replay) else {
+    let Some(last_forced) = attempts.iter().rposition(PastAttempt::is_forced_replay) else {
         return Ok(None);
     };
+
+    // A replay that follows a failed one keeps its receipt, because the application may have
+    // committed although its answer was lost.
+    let has_applied = |attempt: &PastAttempt| {
+        !attempt.is_replay && attempt.status.is_some_and(Status::is_applied)
+    };
+    let last_applied = attempts[..last_forced].iter().rposition(has_applied);
+    let forced = (last_applied.unwrap_or(0)..last_forced)
+        .find(|index| attempts[*index].is_forced_replay())
+        .unwrap_or(last_forced);
 
     // If the attempts before the replay were pruned, the event is taken to have reached the
     // application.

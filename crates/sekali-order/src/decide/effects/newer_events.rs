@@ -32,6 +32,18 @@ pub(super) struct NewerEvents<'a, 's> {
     /// Whether these are certainly all newer events: none is pruned or erased, and the entity has
     /// fewer than [`RECENT_EVENTS`].
     pub(super) is_complete: bool,
+    /// Whether none of them is pruned or erased.
+    have_all_bodies: bool,
+}
+
+/// Which writes of the newer events limit a late event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LimitingWrites {
+    /// Those that they have made. An effect that the user has added since blocks nothing.
+    Made,
+    /// Those that they would make today. A replay then fills a new table with the newest values
+    /// only.
+    Configured,
 }
 
 impl<'a, 's> NewerEvents<'a, 's> {
@@ -83,8 +95,16 @@ impl<'a, 's> NewerEvents<'a, 's> {
         Ok(Self {
             facts,
             is_complete: recent.len() < RECENT_EVENTS && have_all_bodies,
+            have_all_bodies,
             events: events.into_iter().flatten().collect(),
         })
+    }
+
+    /// Returns whether the present configuration explains all that the events have written: their
+    /// bodies are stored, and none of their effects has since been renamed or removed.
+    pub(super) fn are_understood(&self) -> Result<bool> {
+        let ran = for_all(&self.events, |past| self.effects_that_ran(past))?;
+        Ok(self.have_all_bodies && ran.iter().all(|effects| effects.is_some()))
     }
 
     /// Removes from `allowed` whatever the newer events have written to a row.
@@ -93,13 +113,14 @@ impl<'a, 's> NewerEvents<'a, 's> {
         &self,
         table: &OrderedTable,
         id: Option<&RowId>,
+        writes: LimitingWrites,
         allowed: &mut AllowedChanges<'s>,
     ) -> Result<()> {
         for past in &self.events {
             for newer_write in past.writes_to(table, id) {
                 // Whether the effect ran costs a query, so it is only asked if the answer matters.
                 let remaining = remaining_after(&newer_write, allowed, table);
-                if remaining != *allowed && self.has_run(past, newer_write.effect)? {
+                if remaining != *allowed && self.limits(past, newer_write.effect, writes)? {
                     *allowed = remaining;
                 }
             }
@@ -108,10 +129,10 @@ impl<'a, 's> NewerEvents<'a, 's> {
     }
 
     /// Returns whether one of the newer events had the whole of a list.
-    pub(super) fn had_list(&self, id: &ListId) -> Result<bool> {
+    pub(super) fn had_list(&self, id: &ListId, writes: LimitingWrites) -> Result<bool> {
         for past in &self.events {
             if let Some(effect) = past.effect_of_list(id)
-                && self.has_run(past, effect)?
+                && self.limits(past, effect, writes)?
             {
                 return Ok(true);
             }
@@ -119,16 +140,22 @@ impl<'a, 's> NewerEvents<'a, 's> {
         Ok(false)
     }
 
-    /// Returns whether an effect ran for a newer event.
-    /// An effect that the user has added since did not, and so blocks nothing.
-    fn has_run(&self, past: &PastEvent<'_>, effect: &str) -> Result<bool> {
-        let seq = past.origin.seq;
-        match known(&self.facts.ran, &seq, || MissingFact::Ran(seq))? {
-            Some(effects_that_ran) => Ok(effects_that_ran.iter().any(|name| name == effect)),
+    /// Returns whether the writes of an effect for a newer event count.
+    fn limits(&self, past: &PastEvent<'_>, effect: &str, writes: LimitingWrites) -> Result<bool> {
+        if writes == LimitingWrites::Configured {
+            return Ok(true);
+        }
+        match self.effects_that_ran(past)? {
+            Some(names) => Ok(names.iter().any(|name| name == effect)),
             // The attempts are pruned, or an effect has been renamed.
             // This effect may have run under another name.
             None => Ok(true),
         }
+    }
+
+    fn effects_that_ran(&self, past: &PastEvent<'_>) -> Result<&'a Option<Vec<String>>> {
+        let seq = past.origin.seq;
+        known(&self.facts.ran, &seq, || MissingFact::Ran(seq))
     }
 }
 

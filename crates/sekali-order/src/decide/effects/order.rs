@@ -14,6 +14,8 @@
 //! have no other order. A write to a shared row is recorded with that row too. An *entity-only*
 //! write is one that no shared row has recorded: a write to an own row, or a write by a handler or
 //! by statements that name no row.
+//!
+//! A replay that runs an effect afresh lifts some of these limits. See [`EventOrder::begin_plan`].
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -21,11 +23,11 @@ use std::sync::Arc;
 use sekali_model::order::EffectOrder;
 
 use super::comparer::OriginComparer;
-use super::newer_events::NewerEvents;
+use super::newer_events::{LimitingWrites, NewerEvents};
 use crate::decide::entity::EntityBefore;
 use crate::decide::entity::tie::PositionedEvent;
 use crate::decision::Comparison;
-use crate::event::OrderEvent;
+use crate::event::{OrderEvent, Plan, PlanAction};
 use crate::ids::{EventRef, ListId, RowId};
 use crate::rules::compare::Freshness;
 use crate::rules::row::{AllowedChanges, RowChange, RowOrigins};
@@ -51,6 +53,8 @@ pub(super) struct EventOrder<'a, 's> {
     comparer: Option<OriginComparer<'a, 's>>,
     /// Loaded when a late event first gets to write something.
     newer_events: Option<NewerEvents<'a, 's>>,
+    /// The ids of the entity's events whose origins do not limit the present plan.
+    overruled: Vec<&'a str>,
     changes: OrderChanges,
     /// Whether the event has become the origin of anything.
     has_written: bool,
@@ -63,6 +67,8 @@ struct EntityOrder<'a> {
     /// The origins with the event's writes. The last of their events is this event.
     origins: EntityOrigins,
     /// Which of the other events in `origins` this event is newer than.
+    compared: IncomingEvent,
+    /// Which of them the present plan may overwrite. Outside of a replay, those are the same.
     event: IncomingEvent,
     /// The entity's new tombstone. It is `None` unless the event is the entity's newest to create
     /// or delete some row.
@@ -197,6 +203,7 @@ impl<'a> EntityOrder<'a> {
             state_before: &entity.state,
             origins_before: &entity.origins,
             origins,
+            compared: incoming.clone(),
             event: incoming,
             is_deleted: None,
             machine_state: None,
@@ -227,9 +234,76 @@ impl<'a, 's> EventOrder<'a, 's> {
             entity,
             comparer: None,
             newer_events: None,
+            overruled: Vec::new(),
             changes: OrderChanges::default(),
             has_written: false,
         })
+    }
+
+    /// Decides which origins limit a plan. Call it before the plan is decided.
+    ///
+    /// A plan that [runs afresh](Plan::runs_afresh) may overwrite the event's own values.
+    ///
+    /// Its effect may also be newer than the stored origins. Those take the entity's last event for
+    /// the writer of every table that they do not list. So the plan of a late event disregards them
+    /// if it can, and is limited by what the newer events would write today.
+    ///
+    /// Example: an order is paid and then shipped. The user adds the table `payments`, which only
+    /// the payment writes. The origins say that the shipment wrote it, and would leave it empty.
+    pub(super) fn begin_plan(&mut self, plan: &Plan<'s>) -> Result<()> {
+        if !plan.runs_afresh && self.overruled.is_empty() {
+            return Ok(());
+        }
+
+        self.overruled.clear();
+        if plan.runs_afresh {
+            self.overruled.push(&self.event.position.event_id);
+            if self.can_disregard_origins(plan)?
+                && let Some(entity) = &self.entity
+            {
+                let origins = entity.origins_before.events().iter();
+                self.overruled
+                    .extend(origins.map(|origin| origin.event_id.as_str()));
+            }
+        }
+
+        if let Some(entity) = &mut self.entity {
+            entity.event = entity.compared.clone();
+            for (index, origin) in entity.origins_before.events().iter().enumerate() {
+                if self.overruled.contains(&origin.event_id.as_str()) {
+                    entity.event.overrule(index);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the newer events show all that they would write to a plan's table.
+    fn can_disregard_origins(&mut self, plan: &Plan<'s>) -> Result<bool> {
+        let writes_rows = matches!(plan.action, PlanAction::Row(_) | PlanAction::List(_));
+        let table = plan
+            .key()
+            .and_then(|key| self.event.source.table(key.table));
+        let has_only_row_effects =
+            table.is_some_and(|table| !table.has_opaque_writes && !table.has_transitions);
+        if !writes_rows || plan.order != EffectOrder::LatestWins || !has_only_row_effects {
+            return Ok(false);
+        }
+
+        match self.newer_events()? {
+            Some(newer_events) => newer_events.are_understood(),
+            None => Ok(false),
+        }
+    }
+
+    /// Returns which writes of newer events limit the present plan.
+    pub(super) fn limiting_writes(&self) -> LimitingWrites {
+        let disregards_origins = self.overruled.len() > 1;
+        if disregards_origins {
+            LimitingWrites::Configured
+        } else {
+            LimitingWrites::Made
+        }
     }
 
     /// Returns the state of the entity before the event.
@@ -274,7 +348,15 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Returns whether the event may overwrite what another event wrote.
     pub(super) fn overwrites(&mut self, order: EffectOrder, other: &Origin) -> Result<bool> {
+        if self.is_overruled(other) {
+            return Ok(true);
+        }
         self.comparer().overwrites(order, other)
+    }
+
+    fn is_overruled(&self, origin: &Origin) -> bool {
+        origin.entity == self.event.entity
+            && self.overruled.contains(&origin.position.event_id.as_str())
     }
 
     /// Decides how much of a row a write may change, with all limits that apply.
@@ -312,14 +394,15 @@ impl<'a, 's> EventOrder<'a, 's> {
 
         // The stored origins may be from another configuration, so a late event is also checked
         // against the newer events themselves.
+        let writes = self.limiting_writes();
         if request.order == EffectOrder::LatestWins
             && !permission.allowed.is_superseded()
             && let Some(table) = ordered_table
             && let Some(newer_events) = self.newer_events()?
         {
-            newer_events.limit(table, id, &mut permission.allowed)?;
+            newer_events.limit(table, id, writes, &mut permission.allowed)?;
             if let Some(by_entity) = &mut permission.by_entity {
-                newer_events.limit(table, id, &mut by_entity.allowed)?;
+                newer_events.limit(table, id, writes, &mut by_entity.allowed)?;
             }
         }
         Ok(permission)
@@ -410,7 +493,7 @@ impl<'a, 's> EventOrder<'a, 's> {
         overrule: impl Fn(&Origin) -> Option<bool>,
     ) -> Result<WritePermission<'s>> {
         let row = self.row(id)?;
-        let comparer = self.comparer();
+        let event_origin = self.event_origin();
 
         // One event is usually the origin of many columns, and is compared only once.
         let mut compared = Vec::new();
@@ -422,10 +505,10 @@ impl<'a, 's> EventOrder<'a, 's> {
             compared.push(origin.clone());
 
             // The event's effects run in sequence, so a later one overwrites an earlier one.
-            let is_from_earlier_effect = Arc::ptr_eq(origin, &comparer.event_origin);
+            let is_from_earlier_effect = Arc::ptr_eq(origin, &event_origin);
             let overwrites = match overrule(origin) {
                 Some(overwrites) => overwrites,
-                None => is_from_earlier_effect || comparer.overwrites(request.order, origin)?,
+                None => is_from_earlier_effect || self.overwrites(request.order, origin)?,
             };
             if !overwrites {
                 newer_writers.push(origin.clone());

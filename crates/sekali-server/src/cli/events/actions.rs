@@ -20,6 +20,7 @@ use sekali_repair::bulk::{BulkResult, BulkSelection, expect_unfinished};
 use sekali_repair::corrections::Erase;
 use sekali_repair::erasure;
 use sekali_repair::erasure::HideResult;
+use sekali_repair::replays::check_effect_names;
 use sekali_repair::retry::FindRetryable;
 use sekali_status::reports::ReadDepth;
 use sekali_terminal::exit_code::DONE;
@@ -29,6 +30,7 @@ use serde_json::json;
 use super::EventArgs;
 use super::filter::{FilterArgs, ResultArgs};
 use crate::cli::audit;
+use crate::cli::confirm::{RepeatOptions, confirm_repeats};
 
 #[derive(Debug, Args)]
 pub(crate) struct RedriveArgs {
@@ -264,6 +266,15 @@ pub(crate) struct AcceptArgs {
     /// Variant number, from `events show`
     #[arg(long, value_name = "NUMBER")]
     variant: i64,
+    /// Run only this effect for the variant. Can be given several times
+    #[arg(long = "effect", value_name = "NAME")]
+    effects: Vec<String>,
+    /// Do not ask before effects add, send or call a handler a second time
+    #[arg(long)]
+    yes: bool,
+    /// The reason, for the event's history and the audit log
+    #[arg(long, value_name = "REASON", value_parser = NonEmptyStringValueParser::new())]
+    because: Option<String>,
 }
 
 impl AcceptArgs {
@@ -283,8 +294,23 @@ impl AcceptArgs {
         let source = sources
             .get(&history.event.source)
             .with_context(|| format!("source {} is not configured", history.event.source))?;
+        check_effect_names(&sources, Some(&source.id), &self.effects)?;
+
+        let names_effects = !self.effects.is_empty();
+        let mut preview = actions::preview_variant(source, variant)?;
+        if names_effects {
+            preview.keep_only(&self.effects);
+        }
+        let options = RepeatOptions {
+            is_confirmed: self.yes,
+            names_effects,
+        };
+        let mut actor = audit::actor().with_reason(self.because);
+        confirm_repeats(&preview, options, &mut actor).await?;
+
+        let effects = names_effects.then_some(self.effects);
         let accepted =
-            actions::accept_variant(&store, &audit::actor(), source, &history.event, variant)
+            actions::accept_variant(&store, &actor, source, &history.event, variant, effects)
                 .await?;
         output::line(&format!(
             "the variant was accepted as event {}",
@@ -311,13 +337,13 @@ impl DismissEventsArgs {
         let way_back = match history.event.status_detail {
             Some(Detail::SignatureContradicted) => "",
             _ if history.event.status != Status::DeadLetter.code() => {
-                "; `sekali events replay` with --to can still send it"
+                "; `sekali events replay` with --id and --to can still send it"
             }
             // It became a dead letter at admission, so it has no fields to apply.
             _ if history.event.attempts == 0 => {
                 "; it was unusable when it arrived, so no replay can apply it"
             }
-            _ => "; `sekali events replay --force` can still apply it",
+            _ => "; `sekali events replay ID --force` can still apply it",
         };
         output::line(&format!("dismissed {}{way_back}", history.event.event_id));
         Ok(DONE)

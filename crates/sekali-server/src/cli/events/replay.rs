@@ -3,18 +3,20 @@
 //!
 //! With `--handler`, the command calls the application itself.
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
+use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::Error;
-use sekali_engine::store::{ChooseReplayed, EventFilter, WithoutOvertaken};
-use sekali_model::reason::Status;
+use sekali_engine::store::{ChooseReplayed, ReplayScope};
 use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_repair::replays::StartReplay;
-use sekali_repair::{actions, bulk};
+use sekali_repair::actions;
+use sekali_repair::replays::{StartReplay, check_effect_names};
+use sekali_sources::Sources;
+use sekali_status::reports::ReplayPreview;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use sekali_verify::Environment;
@@ -22,6 +24,7 @@ use sekali_verify::Environment;
 use super::scan::EventSelection;
 use super::wait;
 use crate::cli::audit;
+use crate::cli::confirm::{RepeatOptions, confirm_repeats, print_repeats};
 
 mod handler;
 
@@ -56,13 +59,22 @@ pub(crate) struct ReplayArgs {
     /// Confirm that this handler was removed, and that --handler is not just its new name
     #[arg(long, value_name = "OLD_NAME", requires = "handler")]
     removed: Vec<String>,
-    /// Run the handler. Without this, the command only counts the events, and exits with 1
-    #[arg(long, requires = "handler", conflicts_with = "dry_run")]
-    yes: bool,
-    /// Also apply finished and overtaken events. Their handlers, SQL effects and messages run again
+    /// Run only this effect, for the finished events that it handles. Can be given several times
     ///
-    /// So a handler that adds credits adds them twice. An event is overtaken if a later event of
-    /// its entity was applied while it waited.
+    /// An effect's name is its `name`, or else what `events show` calls it, such as
+    /// 'upsert orders'. A source's forward is called `forward`.
+    #[arg(long = "effect", value_name = "NAME", conflicts_with = "to")]
+    effects: Vec<String>,
+    /// Do not ask before effects add, send or call a handler a second time
+    ///
+    /// Without it, --handler only counts the events, and exits with 1.
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
+    /// Run all effects, also for finished and overtaken events
+    ///
+    /// If that repeats a handler, an SQL effect or a message, the command asks first. Without a
+    /// terminal, it needs --yes. An event is overtaken if a later event of its entity was applied
+    /// while it waited.
     #[arg(long, conflicts_with = "to")]
     force: bool,
     /// Reason to record with the replay. Required for a replay by filter
@@ -73,7 +85,7 @@ pub(crate) struct ReplayArgs {
     /// Maximum number of events per second
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(i64).range(1..=100_000))]
     per_second: i64,
-    /// Only count the matching events
+    /// Only count the matching events, and name the effects that would be repeated
     #[arg(long)]
     dry_run: bool,
     /// Show progress until the end, then the outcome.
@@ -88,24 +100,7 @@ impl ReplayArgs {
             .config
             .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
-        let actor = audit::actor().with_reason(self.because.clone());
-        if self.force {
-            note_skipped_upserts(&config, self.chosen.filter.source.as_deref());
-        }
-
-        if let Some(id) = &self.event {
-            let event = self.chosen.filter.find(&store, id).await?;
-            let note = actor.note("replayed");
-            actions::replay_event(&store, &actor, event.seq, self.force, note).await?;
-            if self.wait {
-                return wait::for_event(&store, event.seq).await;
-            }
-            output::line(&format!(
-                "{} will be applied again; run `sekali events show` to see the result",
-                event.event_id
-            ));
-            return Ok(DONE);
-        }
+        let mut actor = audit::actor().with_reason(self.because.clone());
 
         if let Some((to, handler)) = self.to.as_deref().zip(self.handler.as_deref()) {
             return self.run_handler(&config, &store, &actor, to, handler).await;
@@ -114,131 +109,139 @@ impl ReplayArgs {
             check_destination(&config, to)?;
         }
 
-        let filter = self.chosen.filter.to_filter()?;
-        let mut seqs = self.chosen.scan(&store).await?.seqs().await?;
-        if !self.force && self.to.is_none() {
-            if filter.status == Some(Status::IgnoredUnmatched) {
-                seqs = ignored_live_events(&store, &filter, &seqs).await?;
-                warn_if_still_test(&config, &filter);
-            } else {
-                note_overtaken(&store, &seqs).await?;
+        let mut choose = self.choice(&config, &store).await?;
+        let preview = ReplayPreview::of_events(&store, &choose).await?;
+        if self.event.is_none() {
+            for omission in preview.omissions() {
+                output::note(&format!("leaves out {omission}"));
             }
         }
-
-        let count = seqs.len();
-        let events = counted(count, "event");
         if self.dry_run {
+            print_repeats(&preview);
+            let count = choose.seqs.len();
             let verb = if count == 1 { "matches" } else { "match" };
-            output::line(&format!("{events} {verb}"));
+            output::line(&format!("{} {verb}", counted(count, "event")));
             return Ok(DONE);
         }
-        if count == 0 {
-            bail!("no events match the filter");
+
+        let options = RepeatOptions {
+            is_confirmed: self.yes,
+            names_effects: !self.effects.is_empty(),
+        };
+        confirm_repeats(&preview, options, &mut actor).await?;
+        choose.may_repeat = self.yes || preview.has_repeats();
+
+        match &self.event {
+            Some(id) => self.replay_one(&store, &actor, id, choose).await,
+            None => self.start(&store, &actor, choose, &preview).await,
+        }
+    }
+
+    /// Finds the events that match the command line, and what it runs for them.
+    async fn choice(&self, config: &Config, store: &Store) -> anyhow::Result<ChooseReplayed> {
+        let sources = config.sources_without_secrets()?;
+        let mut source = self.chosen.filter.source.clone();
+        let (seqs, filter) = if let Some(id) = &self.event {
+            let event = self.chosen.filter.find(store, id).await?;
+            source = Some(event.source);
+            (vec![event.seq], None)
+        } else {
+            let seqs = self.chosen.scan(store).await?.seqs().await?;
+            (seqs, Some(self.chosen.filter.to_filter()?))
+        };
+        check_effect_names(&sources, source.as_deref(), &self.effects)?;
+
+        let scope = if let Some(to) = &self.to {
+            ReplayScope::Destination(to.clone())
+        } else if !self.effects.is_empty() {
+            ReplayScope::Effects(self.effects.clone())
+        } else if self.force {
+            ReplayScope::AllEffects
+        } else {
+            filter
+                .as_ref()
+                .map_or(ReplayScope::Failed, ReplayScope::unforced)
+        };
+        if scope == ReplayScope::IgnoredLive {
+            warn_if_still_test(&sources, source.as_deref());
         }
 
-        let replay = StartReplay {
+        Ok(ChooseReplayed {
+            seqs,
             filter,
+            scope,
+            may_repeat: false,
+            sources,
+        })
+    }
+
+    async fn replay_one(
+        &self,
+        store: &Store,
+        actor: &Actor,
+        id: &str,
+        choose: ChooseReplayed,
+    ) -> anyhow::Result<u8> {
+        let outcome = actions::replay_event(store, actor, choose).await?;
+        if self.wait {
+            return wait::for_event(store, id, outcome).await;
+        }
+        output::line(&format!(
+            "{id} will be applied again; run `sekali events show` to see the result"
+        ));
+        Ok(DONE)
+    }
+
+    /// Starts a replay in the background.
+    async fn start(
+        &self,
+        store: &Store,
+        actor: &Actor,
+        choose: ChooseReplayed,
+        preview: &ReplayPreview,
+    ) -> anyhow::Result<u8> {
+        ensure!(preview.total() > 0, "no events match the filter");
+
+        let replay = StartReplay {
+            filter: choose.filter.unwrap_or_default(),
             payload_filter: self.chosen.payload.clone(),
-            destination: self.to.clone(),
-            force: self.force,
+            scope: choose.scope,
+            may_repeat: choose.may_repeat,
+            end_seq: preview.end_seq,
+            total: preview.total(),
             per_second: self.per_second,
             started_by: actor.person.name.clone(),
-            reason: self.because.clone().unwrap_or_default(),
+            reason: actor.why.clone().unwrap_or_default(),
         };
-        let subject = self.audit_subject()?;
+        let subject = replay.audit_subject();
         let id = actor
-            .commit(&store, "replay.start", &subject.to_string(), replay)
+            .commit(store, "replay.start", &subject, replay)
             .await?;
 
+        let events = counted(preview.replayed, "event");
         if self.wait {
             output::note(&format!(
                 "the replay {id} of {events} has started; it continues if you stop waiting"
             ));
-            return wait::for_replay(&store, &id, count).await;
+            return wait::for_replay(store, &id).await;
         }
         output::line(&format!(
             "the replay {id} of {events} has started; run `sekali replays list` to see its progress"
         ));
         Ok(DONE)
     }
-
-    fn audit_subject(&self) -> anyhow::Result<serde_json::Value> {
-        let mut subject = serde_json::to_value(self.chosen.filter.to_filter()?)?;
-        if let Some(tenant) = &self.chosen.filter.tenant {
-            subject["tenant"] = tenant.as_str().into();
-        }
-        subject["destination"] = self.to.clone().into();
-        subject["force"] = self.force.into();
-        // The jq filter itself may hold private values.
-        subject["filtered_by_body"] = self.chosen.payload.is_some().into();
-        Ok(subject)
-    }
-}
-
-/// Prints that a replay does not fill a new table, if a chosen source writes tables in order. The
-/// replay's summary cannot show that, since it counts such an event as applied.
-fn note_skipped_upserts(config: &Config, chosen: Option<&str>) {
-    let Ok(sources) = config.sources_without_secrets() else {
-        return;
-    };
-    let writes_in_order = sources.iter().any(|source| {
-        chosen.is_none_or(|id| id == &*source.id) && !source.ordered_tables().is_empty()
-    });
-    if writes_in_order {
-        output::note(
-            "note: a replay does not fill the table of a new upsert, because it skips each \
-             entity's newest event; `sekali rebuild TABLE` fills it",
-        );
-    }
-}
-
-/// Returns the ignored events that a replay applies without `--force`, and prints how many others
-/// there are.
-async fn ignored_live_events(
-    store: &Store,
-    filter: &EventFilter,
-    seqs: &[i64],
-) -> anyhow::Result<Vec<i64>> {
-    let mut live = Vec::new();
-    for batch in seqs.chunks(bulk::BATCH_LEN) {
-        let choose = ChooseReplayed::new(batch, filter, false);
-        live.extend(store.read(choose).await?.seqs);
-    }
-
-    if live.len() < seqs.len() {
-        output::note(&format!(
-            "note: this replays only the live events that were ignored because their source was \
-             set to test, and leaves out {}",
-            counted(seqs.len() - live.len(), "other ignored event")
-        ));
-    }
-    Ok(live)
 }
 
 /// Warns if the replay's source would ignore its live events again.
 /// That is no error, because the server may have other variables.
-fn warn_if_still_test(config: &Config, filter: &EventFilter) {
-    let (Ok(sources), Some(id)) = (config.sources_without_secrets(), &filter.source) else {
-        return;
-    };
+fn warn_if_still_test(sources: &Sources, source: Option<&str>) {
+    let Some(id) = source else { return };
     if sources.get(id).and_then(|source| source.only_environment()) == Some(Environment::Test) {
         output::note(&format!(
             "warning: source {id} still has environment = \"test\" in this configuration; if the \
              server has the same setting, it ignores these events again"
         ));
     }
-}
-
-/// Prints how many of these events a replay skips because newer events have overtaken them.
-async fn note_overtaken(store: &Store, seqs: &[i64]) -> anyhow::Result<()> {
-    let mut overtaken = 0;
-    for batch in seqs.chunks(bulk::BATCH_LEN) {
-        overtaken += batch.len() - store.read(WithoutOvertaken(batch.to_vec())).await?.len();
-    }
-    if let Some(note) = bulk::overtaken_note(overtaken) {
-        output::note(&note);
-    }
-    Ok(())
 }
 
 /// Fails unless the destination exists and an effect delivers to it.

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use sekali_db::Store;
-use sekali_engine::store::{ListReplays, ReplayRow};
-use sekali_model::reason::{Reason, ReplayStatus, Status};
+use sekali_engine::store::{BulkOutcome, ReadOutcome, ReadReplayOutcome};
+use sekali_model::reason::ReplayStatus;
 use sekali_model::text::counted;
-use sekali_status::reports::{EventRow, ReadReplayOutcome, ShowEvent};
+use sekali_status::reports::replays::ShowReplay;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 
@@ -16,71 +16,41 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait without progress before printing a note.
 /// Without a terminal, also the time between progress lines.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How many of the newest replays are searched for the one that was just started.
-const RECENT_REPLAYS: i64 = 200;
 
-pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow::Result<u8> {
+pub(super) async fn for_replay(store: &Store, id: &str) -> anyhow::Result<u8> {
     let mut progress = WaitProgress::new();
     loop {
-        // The status is read first, so that the counts of an ended replay are complete.
-        let replays = store
-            .read(ListReplays {
-                status: None,
-                limit: RECENT_REPLAYS,
-            })
-            .await?;
-        let replay = replays.iter().find(|replay| replay.id == id);
-        let outcome = store.read(ReadReplayOutcome::new(id)).await?;
+        let replay = store.read(ShowReplay::new(id)).await?;
+        let (status, total) = (replay.status, replay.total);
+        let outcome = store.read(ReadReplayOutcome(replay)).await?;
 
-        match replay.map(|replay| replay.status) {
-            Some(ReplayStatus::Cancelled) => {
-                progress.finish(&outcome.to_string());
+        match status {
+            ReplayStatus::Cancelled => {
+                progress.finish(&outcome);
                 anyhow::bail!("the replay {id} was cancelled");
             }
-            Some(ReplayStatus::Done) | None if outcome.is_finished() => {
-                progress.finish(&outcome.to_string());
-                // A replay of ignored live events also passes over other events, which are not in
-                // the total. If it replays 25 of 25 and passes over 3 test events, it has skipped
-                // none.
-                let skipped = |row: &ReplayRow| row.passed_over.min(total as i64 - row.replayed);
-                if let Some(skipped @ 1..) = replay.map(skipped) {
-                    output::note(&format!("skipped {skipped} of {}", counted(total, "event")));
-                }
-                return Ok(if outcome.failed == 0 { DONE } else { FAILED });
-            }
-            Some(ReplayStatus::Paused) => progress.explain(&format!(
+            ReplayStatus::Done if outcome.pending == 0 => return Ok(progress.finish(&outcome)),
+            ReplayStatus::Paused => progress.explain(&format!(
                 "the replay is paused; waiting for `sekali replays resume {id}`"
             )),
-            _ => progress.show(&format!("{}: {outcome}", counted(total, "event"))),
+            ReplayStatus::Running | ReplayStatus::Done => {
+                progress.show(&format!("{}: {outcome}", counted(total, "event")));
+            }
         }
 
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-pub(super) async fn for_event(store: &Store, seq: i64) -> anyhow::Result<u8> {
+pub(super) async fn for_event(store: &Store, id: &str, read: ReadOutcome) -> anyhow::Result<u8> {
     let mut progress = WaitProgress::new();
     loop {
-        let show = ShowEvent {
-            id: format!("#{seq}"),
-            source: None,
-        };
-        let EventRow { status, reason, .. } = store.read(show).await?.event;
-        let (outcome, code) = match Status::from_code(&status) {
-            Some(Status::Received | Status::Processing | Status::Failed) => {
-                progress.show(&format!("waiting for #{seq}"));
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            }
-            Some(Status::Processed) if reason.as_deref() == Some(Reason::Unchanged.code()) => {
-                ("0 applied, 0 failed, 1 changed no row".to_owned(), DONE)
-            }
-            Some(Status::Processed) => ("1 applied, 0 failed".to_owned(), DONE),
-            Some(Status::DeadLetter) => ("0 applied, 1 failed".to_owned(), FAILED),
-            _ => (format!("0 applied, 0 failed, 1 {status}"), DONE),
-        };
-        progress.finish(&outcome);
-        return Ok(code);
+        let outcome = store.read(read.clone()).await?;
+        if outcome.pending == 0 {
+            return Ok(progress.finish(&outcome));
+        }
+        progress.show(&format!("waiting for {id}"));
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -116,8 +86,8 @@ impl WaitProgress {
             }
         } else if self.moved_at.elapsed() >= PATIENCE {
             self.explain(
-                "the replay makes no progress: no server may be running, or events wait for a \
-                 retry; see `sekali status`. Still waiting",
+                "the replay makes no progress: no server may be running, or events and their \
+                 messages are waiting; see `sekali status`. Still waiting",
             );
         }
     }
@@ -131,8 +101,21 @@ impl WaitProgress {
         }
     }
 
-    fn finish(&self, outcome: &str) {
+    /// Prints the outcome, and returns the exit code.
+    /// It does not wait for retries, which may take days.
+    fn finish(&self, outcome: &BulkOutcome) -> u8 {
         self.spinner.finish_and_clear();
-        output::line(outcome);
+        output::line(&outcome.to_string());
+        if let Some(first) = outcome.failed_events.first() {
+            output::note(&format!(
+                "`sekali events show '#{first}'` prints the first error"
+            ));
+        }
+
+        if outcome.failed + outcome.retrying == 0 {
+            DONE
+        } else {
+            FAILED
+        }
     }
 }

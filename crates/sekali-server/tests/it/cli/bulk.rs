@@ -31,8 +31,9 @@ fn an_unfiltered_redrive_stops_only_at_a_terminal() {
 fn a_replay_waits_for_its_outcome() {
     let server = with_dead_letters();
     let all = ["events", "replay", "--because", "test", "--wait"];
-    beside(&server, &all).assert(1, "0 applied, 2 failed");
-    beside(&server, &["events", "replay", "a", "--wait"]).assert(1, "0 applied, 1 failed");
+    beside(&server, &all).assert(1, "0 changed, 0 unchanged, 2 failed");
+    beside(&server, &["events", "replay", "a", "--wait"])
+        .assert(1, "0 changed, 0 unchanged, 1 failed");
     server.mend_table("orders");
-    beside(&server, &all).assert(0, "2 applied, 0 failed");
+    beside(&server, &all).assert(0, "2 changed, 0 unchanged, 0 failed");
 }

@@ -171,7 +171,7 @@ fn replaying_a_finished_event_needs_force_and_respects_the_order() {
     deliver(&server, "new", "o-1", 2);
     beside(&server, &["events", "replay", "old"]).assert(4, "--force");
     assert_eq!(server.status("old"), "processed");
-    beside(&server, &["events", "replay", "old", "--force"]).assert(0, "applied again");
+    beside(&server, &["events", "replay", "old", "--force", "--yes"]).assert(0, "applied again");
     server.wait_applied();
     assert_eq!(server.status("old"), "ignored_out_of_order");
     assert_eq!(server.writes("old"), 1, "the newer one stays");
@@ -213,7 +213,7 @@ fn erase_removes_the_content_and_keeps_the_key() {
     assert_eq!(server.count(bodies, &[]), 0);
     let again = hook("e1", order("o-1", 1, "paid")).send(&server);
     assert_eq!(again.says(), "200 duplicate");
-    beside(&server, &["events", "replay", "e1", "--force"]).assert(4, "was erased");
+    beside(&server, &["events", "replay", "e1", "--force", "--yes"]).assert(4, "was erased");
     let story = beside(&server, &["events", "show", "e1", "--json"]).json();
     let last = story["attempts"].as_array().unwrap().last().unwrap();
     assert_eq!(last["reason"], "erased_by_operator", "{story}");

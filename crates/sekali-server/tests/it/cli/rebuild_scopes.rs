@@ -90,7 +90,7 @@ fn columns_fills_only_those_and_every_rebuild_says_what_it_changed(store: &TestS
         (&json!(true), &json!(1))
     );
     assert_has(
-        &shop.succeeds("rebuild sales --columns FEE --max-changes 1"),
+        &shop.succeeds("rebuild sales --columns FEE --max-changes 1 --yes"),
         "sales: 0 rows were created, 1 changed, 0 deleted\n  column fee: 1\n    id = \"a\": NULL → \"3\"\nsales has",
     );
     assert_eq!(sales(store), "a|SHIPPED|3\nc|KEPT|");

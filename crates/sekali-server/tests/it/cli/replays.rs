@@ -65,6 +65,7 @@ fn a_replay_keeps_to_its_rate_and_survives_a_crash() {
         "events",
         "replay",
         "--force",
+        "--yes",
         "--because",
         "a test",
         "--per-second",

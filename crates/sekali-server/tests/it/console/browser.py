@@ -55,7 +55,7 @@ def main():
         visit(browser, "/events?status=dead_letter")
         browser.find_element(By.ID, "why").send_keys("the table is back")
         press(browser, "Retry 1")
-        until(browser, lambda: "1 applied, 0 failed" in browser.page_source)
+        until(browser, lambda: "1 changed, 0 unchanged, 0 failed" in browser.page_source)
         visit(browser, "/events/1?body")
         press(browser, "Accept as a separate event")
         visit(browser, "/audit")

@@ -129,22 +129,28 @@ fn a_retry_takes_exactly_what_was_counted(store: &TestStore) {
     let list = ada.wait_for("/events?status=dead_letter&since=1h", "Retry 3");
     ada.send("late", 1, "odder");
     store.wait_applied();
-    ada.wait_for(&ada.press(&list, "Retry 3"), "0 applied, 3 failed");
+    ada.wait_for(
+        &ada.press(&list, "Retry 3"),
+        "0 changed, 0 unchanged, 3 failed",
+    );
 
     store.run(&format!("drop table orders; {SCHEMA})"));
     let outcome = ada.press(&groups, "Retry 2");
     assert_eq!(ada.press(&groups, "Retry 2"), outcome, "a double click");
-    ada.wait_for(&outcome, "2 applied, 0 failed");
+    ada.wait_for(&outcome, "2 changed, 0 unchanged, 0 failed");
     let preview = ada.wait_for(
         "/replays?source=orders",
         "3 matching events will be skipped",
     );
-    ada.wait_for(&ada.press(&preview, "Replay 2"), "2 applied, 0 failed");
+    ada.wait_for(
+        &ada.press(&preview, "Replay 2"),
+        "2 changed, 0 unchanged, 0 failed",
+    );
 
     ada.console.server.restart();
     ada.console.address = ada.console.server.admin_address();
     assert!(
-        !ada.wait_for(&outcome, "2 applied, 0 failed")
+        !ada.wait_for(&outcome, "2 changed, 0 unchanged, 0 failed")
             .contains("data-refresh")
     );
 }
@@ -163,7 +169,7 @@ fn messages_are_listed_retried_and_replayed(store: &TestStore) {
     ada.answer.store(410, Ordering::SeqCst);
     ada.wait_for(
         &ada.press(&page, "Try 3 failed messages now"),
-        "0 delivered, 3 failed",
+        "0 changed, 0 unchanged, 3 failed",
     );
     assert_has(
         &ada.wait_for("/failures", "3 events, 1 cause"),
@@ -171,8 +177,8 @@ fn messages_are_listed_retried_and_replayed(store: &TestStore) {
     );
     ada.answer.store(204, Ordering::SeqCst);
     for (label, outcome) in [
-        ("Try now", "1 delivered, 0 failed"),
-        ("Retry 2 dead letters", "2 delivered, 0 failed"),
+        ("Try now", "1 changed, 0 unchanged, 0 failed"),
+        ("Retry 2 dead letters", "2 changed, 0 unchanged, 0 failed"),
     ] {
         let page = ada.wait_for("/destinations/there", label);
         ada.wait_for(&ada.press(&page, label), outcome);
@@ -187,7 +193,7 @@ fn messages_are_listed_retried_and_replayed(store: &TestStore) {
     store.wait_applied();
     assert_has(
         &ada.wait_for(&ada.press(&preview, "Replay 3"), ">finished<"),
-        "3 delivered, 0 failed",
+        "3 changed, 0 unchanged, 0 failed",
     );
 }
 

@@ -196,7 +196,7 @@ fn an_event_that_changed_no_row_is_not_shown_as_applied() {
     ] {
         let output = console
             .server
-            .run(&[&["events", "replay", "--force", "--wait"], which].concat());
+            .run(&[&["events", "replay", "--force", "--yes", "--wait"], which].concat());
         assert_has(
             &String::from_utf8_lossy(&output.stdout),
             "0 applied, 0 failed, 1 ",

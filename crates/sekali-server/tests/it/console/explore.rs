@@ -182,7 +182,7 @@ fn an_event_names_its_rows_whatever_becomes_of_it(store: &TestStore) {
 
     people.send("deleted", "<p>", 3, Value::Null);
     assert_eq!(people.rows_of("e-p3"), ["people id &lt;p&gt; deleted"]);
-    people.run("events replay e-p2 --force");
+    people.run("events replay e-p2 --force --yes");
     store.wait_applied();
     assert_eq!(
         people.rows_of("e-p2"),
@@ -313,7 +313,7 @@ fn a_replay_for_a_new_effect_adds_its_row_to_those_that_were_written() {
     let config = start.read("sekali.toml").replace("[[destination]]", teams);
     std::fs::write(start.folder.path().join("sekali.toml"), config).unwrap();
     people.run("reload");
-    let said = start.succeeds(&["events", "replay", "e-p1", "--force"]);
+    let said = start.succeeds(&["events", "replay", "e-p1", "--force", "--yes"]);
     assert_has(&said, "does not fill the table of a new upsert");
     store.wait_applied();
 

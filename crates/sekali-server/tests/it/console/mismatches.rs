@@ -132,7 +132,7 @@ fn one_mismatch_among_many_events_is_a_problem_until_it_is_replayed(store: &Test
     server.wait_ended();
     let corrected = CONFIG.replace(r#""/data/name""#, r#"["/data/name", "/buyer/name"]"#);
     server = store.receiver(&corrected, SCHEMA).serve();
-    let replay = "events replay --source orders --force --because form --wait";
+    let replay = "events replay --source orders --force --yes --because form --wait";
     server.start.succeeds(&Vec::from_iter(replay.split(' ')));
     store.wait_applied();
     assert_eq!(
@@ -157,11 +157,11 @@ fn the_null_that_a_mismatched_event_wrote_needs_a_rebuild_after_the_replay() {
     let corrected = config.replace(r#""/data/name""#, r#"["/data/name", "/buyer/name"]"#);
     server = store.receiver(&corrected, SCHEMA).serve();
     let run = |line: &str| server.start.succeeds(&Vec::from_iter(line.split(' ')));
-    run("events replay e-1 --force --wait");
+    run("events replay e-1 --force --yes --wait");
     assert_eq!(store.query("select count(name) from buyers"), "0");
 
     assert_has(&run("explain events_mismatched"), "rebuild TABLE --columns");
-    run("rebuild buyers --columns name");
+    run("rebuild buyers --columns name --yes");
     assert_eq!(store.query("select name from buyers"), "Ada");
     assert_eq!(status(&server), "All is well\n");
 }

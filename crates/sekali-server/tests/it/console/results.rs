@@ -193,7 +193,7 @@ fn a_retry_repeats_only_the_part_that_failed(store: &TestStore) {
     let pressed = shop.console.ask("POST /events/redrive", &cookie, &form);
     eventually("the retry's page follows the handler", || {
         let outcome = shop.page(pressed.header("location").unwrap());
-        outcome.contains("1 applied, 0 failed")
+        outcome.contains("1 changed, 0 unchanged, 0 failed")
     });
     settle(store);
     assert_eq!(shop.model.counted(), ["broken", "early", "fine", "wrong"]);
@@ -249,7 +249,7 @@ fn only_a_replay_replaces_a_message_and_no_retry_sends_it_twice(store: &TestStor
     run("events dismiss dismissed --because test");
     assert_has(
         &run("events show dismissed"),
-        "nothing to do: sent to crm; discarded for crm",
+        "dismissed: sent to crm; discarded for crm",
     );
 
     is_mended.store(true, Ordering::Relaxed);

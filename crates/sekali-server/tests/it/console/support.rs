@@ -226,7 +226,7 @@ fn a_dismissed_dead_letter_keeps_its_body_and_leaves_the_verdict() {
     );
     server
         .start
-        .succeeds(&["events", "replay", "fails", "--force"]);
+        .succeeds(&["events", "replay", "fails", "--force", "--yes"]);
     eventually("it is applied", || server.writes("fails") == 1);
 }
 

@@ -65,7 +65,7 @@ fn an_event_that_loses_against_a_former_offset_is_reported_and_repaired(store: &
     for command in [
         "doctor",
         "entities reset orders o-1 --yes",
-        "events replay --source orders --id newer --force --because zone --wait",
+        "events replay --source orders --id newer --force --yes --because zone --wait",
         "sources dismiss orders times_shifted",
         "status",
     ] {

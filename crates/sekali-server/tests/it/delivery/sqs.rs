@@ -71,7 +71,7 @@ fn a_fifo_queue_drops_duplicates_and_accepts_a_replay() {
     server.restart();
     wait_sent(&server, 1);
     assert_eq!(sqs.take("orders.fifo").len(), 1);
-    let replayed = server.run(&["events", "replay", "e-0", "--force"]);
+    let replayed = server.run(&["events", "replay", "e-0", "--force", "--yes"]);
     assert!(replayed.status.success(), "{replayed:?}");
     wait_sent(&server, 2);
     assert_eq!(sqs.take("orders.fifo").len(), 1, "it is another message");

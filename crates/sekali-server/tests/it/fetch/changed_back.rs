@@ -190,7 +190,7 @@ fn a_replay_and_a_rebuild_run_nothing_else_for_that_state() {
     // The notices run nothing again, and the event runs only what it ran before.
     for filter in ["--type notice --since 30d", "--id (import)"] {
         shop.succeeds(&format!(
-            "events replay --source shop {filter} --force --because test --wait"
+            "events replay --source shop {filter} --force --yes --because test --wait"
         ));
     }
     assert_eq!(

@@ -178,7 +178,7 @@ fn a_forged_notification_runs_nothing_and_does_not_block_the_genuine_one() {
     assert_eq!(shop.dead_letters(), ["not_confirmed"; 6].join(" "));
     shop.succeeds("events redrive --all");
     store.wait_applied();
-    shop.prints("events replay --source shop --force --because test --wait");
+    shop.prints("events replay --source shop --force --yes --because test --wait");
     shop.prints("rebuild objects --yes");
     assert_eq!(shop.events() + &shop.rows() + &shop.ledger(), "");
 
@@ -522,7 +522,7 @@ fn after_fetch_is_switched_off_a_waiting_notification_runs_and_a_refused_one_nee
     shop.wait_for_status("answered 401");
     shop.set_fetch(false);
     assert_eq!(shop.ledger(), "waiting");
-    shop.prints("events replay --source shop --type notice --force --because test --wait");
+    shop.prints("events replay --source shop --type notice --force --yes --because test --wait");
     assert_eq!(shop.ledger(), "waiting");
     assert_eq!(shop.dead_letters(), "not_confirmed");
     shop.succeeds("events redrive --all");

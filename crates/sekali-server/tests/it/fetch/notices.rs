@@ -164,7 +164,7 @@ fn a_403_uses_up_no_attempts_and_holds_back_no_other_notice() {
     }
     assert_eq!(shop.ledger(), "evt_cus_2 evt_good");
     shop.assert_well();
-    shop.succeeds("events replay evt_cus_3 --force");
+    shop.succeeds("events replay evt_cus_3 --force --yes");
 }
 
 #[test]

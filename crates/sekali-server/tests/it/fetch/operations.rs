@@ -18,12 +18,12 @@ fn replays_and_rebuilds_use_the_stored_object() {
     store.run("update objects set state = 'wrong'");
     for command in [
         "rebuild objects --yes",
-        "events replay --type customer.created --force --because test --wait",
+        "events replay --type customer.created --force --yes --because test --wait",
     ] {
         shop.succeeds(command);
         assert_eq!(shop.rows(), "cus_1|Bea", "{command}");
     }
-    shop.succeeds("events replay --type notice --force --because test --wait");
+    shop.succeeds("events replay --type notice --force --yes --because test --wait");
     assert_eq!(shop.ledger(), "evt_1");
     assert!(shop.api.take_requests().is_empty());
     shop.assert_well();
@@ -37,8 +37,8 @@ fn a_full_event_runs_only_if_it_is_redriven_by_its_id() {
     for command in [
         "events redrive --all",
         "events redrive --unusable",
-        "events replay evt_1 --force --because test",
-        "events replay --source shop --force --because test --wait",
+        "events replay evt_1 --force --yes --because test",
+        "events replay --source shop --force --yes --because test --wait",
         "rebuild objects --yes",
     ] {
         shop.prints(command);
@@ -94,7 +94,7 @@ fn a_retry_after_pruning_is_still_a_duplicate() {
     );
     shop.succeeds("prune");
     send_as_stripe(&shop.server, &event);
-    shop.prints("events replay --type notice --force --because test --wait");
+    shop.prints("events replay --type notice --force --yes --because test --wait");
     assert_eq!(shop.ledger(), "evt_1");
     assert_eq!(shop.dead_letters(), "");
 }

@@ -57,7 +57,7 @@ fn whichever_twin_comes_second_runs_nothing(store: &TestStore) {
         .state()
         .answers
         .retain(|route, _| !route.contains("/events/"));
-    shop.succeeds("events replay --type notice --force --because test --wait");
+    shop.succeeds("events replay --type notice --force --yes --because test --wait");
     shop.prints("events redrive --all");
     shop.prints("events redrive --unusable");
     shop.succeeds("rebuild objects --yes");

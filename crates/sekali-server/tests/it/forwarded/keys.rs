@@ -77,7 +77,9 @@ fn an_event_keeps_its_key_through_a_crash_and_other_settings() {
         eventually("a resend is answered", || {
             delivery().send(&server).status == 204
         });
-        server.start.succeeds(&["events", "replay", "ü", "--force"]);
+        server
+            .start
+            .succeeds(&["events", "replay", "ü", "--force", "--yes"]);
         eventually("it is replayed", || application.asked().len() == 3);
         for asked in application.asked() {
             assert_eq!(asked["idempotency-key"], key, "{before} to {after}");

@@ -80,6 +80,7 @@ fn a_success_is_kept_although_effects_fail(store: &TestStore) {
         "replay",
         "e",
         "--force",
+        "--yes",
         "--because",
         "a replay asks again",
     ]);

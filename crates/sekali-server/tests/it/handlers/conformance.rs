@@ -511,7 +511,7 @@ impl Setup<'_> {
         drop(broken);
         self.sekali
             .start
-            .succeeds(&["events", "replay", "forced", "--force"]);
+            .succeeds(&["events", "replay", "forced", "--force", "--yes"]);
         self.done("forced");
         self.sekali
             .start

@@ -230,7 +230,7 @@ fn a_forced_replay_under_an_old_library_counts_as_a_run() {
         shop.receive(&["forced", "other"]);
         let first = shop.query("select id from sekali_receipts").join("', '");
         shop.write("deployed", "each shop pay paid\neach shop bonus paid");
-        assert_eq!(shop.run("events replay forced --force").0, 0);
+        assert_eq!(shop.run("events replay forced --force --yes").0, 0);
         settle(&store);
         // An old receipt does not have the handlers of a replay.
         let outcome = json!({ "ran": ["pay"], "late": [], "response": null });

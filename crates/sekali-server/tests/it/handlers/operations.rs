@@ -60,7 +60,7 @@ fn only_a_forced_replay_repeats(store: &TestStore, route: Route) -> (Model, Serv
         settle(store);
     }
     assert_eq!(model.counted(), ["new", "old"]);
-    run(&sekali, "events replay old --force --because test");
+    run(&sekali, "events replay old --force --yes --because test");
     settle(store);
     assert_eq!(model.counted(), ["new", "old", "old"]);
     assert_eq!(model.latest()["order"], "new");
@@ -237,7 +237,7 @@ fn an_accepted_variant_runs_and_an_erased_event_does_not() {
     post(&sekali, "shop", &event("same", 2));
     settle(&store);
     assert_eq!(model.counted().len(), 1);
-    run(&sekali, "events accept same --variant 1");
+    run(&sekali, "events accept same --variant 1 --yes");
     settle(&store);
     assert_eq!(model.counted().len(), 2);
     assert_eq!(model.heads()[1]["version"], 2);

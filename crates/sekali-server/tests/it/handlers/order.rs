@@ -368,7 +368,7 @@ fn a_forced_replay_keeps_a_restored_entity(store: &TestStore) {
         }
         for action in ["updated", "deleted", "restored"] {
             let command = format!(
-                "events replay --source shop --entity {entity} --type order.{action} --force --because test --wait"
+                "events replay --source shop --entity {entity} --type order.{action} --force --yes --because test --wait"
             );
             sekali.start.succeeds(&Vec::from_iter(command.split(' ')));
             ends_at(4);
@@ -641,7 +641,7 @@ fn ties_survive_resets_erasing_and_dead_letters() {
                     "b 1 2 0",
                     "a 0 1 0",
                     "events erase evt_sub_b --yes",
-                    "events replay evt_sub_a --force",
+                    "events replay evt_sub_a --force --yes",
                 ],
                 "b",
             ),

@@ -195,7 +195,7 @@ fn sending_events_again_keeps_the_best_attempt_in_python(store: &TestStore) {
         ] {
             succeeds(
                 &shop,
-                &format!("events replay {order}-{id} --force --because test"),
+                &format!("events replay {order}-{id} --force --yes --because test"),
             );
             assert_eq!(kept(&shop, "keep", &order), "a:settlement", "{id}");
         }

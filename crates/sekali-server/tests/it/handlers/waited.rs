@@ -62,7 +62,9 @@ fn a_redrive_ends_a_vain_wait_and_a_backlog_does_not_in_python(store: &TestStore
     for id in ["message", "forward"] {
         let status = format!("select processing_status from webhook_inbox where event_id = '{id}'");
         eventually("it is finished", || store.query(&status) == "processed");
-        sekali.start.succeeds(&["events", "replay", id, "--force"]);
+        sekali
+            .start
+            .succeeds(&["events", "replay", id, "--force", "--yes"]);
     }
     eventually("both have waited again", || dead_letters() == ["1", "1"]);
 }

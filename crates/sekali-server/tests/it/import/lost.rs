@@ -79,7 +79,7 @@ fn an_event_of_the_wrong_environment_has_not_run(store: &TestStore) {
 
     shop.import("--yes", &["an event was stored, but it ran nothing"]);
     assert_has(&shop.status(), "events replay EVENT --force");
-    shop.succeeds("events replay --type invoice.paid --force --because test --wait");
+    shop.succeeds("events replay --type invoice.paid --force --yes --because test --wait");
     assert_eq!(shop.count("ledger"), 1);
     assert!(!shop.status().contains(PROBLEM));
 }

@@ -190,7 +190,7 @@ fn only_the_attempt_that_a_row_shows_is_recorded(store: &TestStore) {
     store.run("insert into invoices (id, status, last_event) values ('a', 'succeeded', 'pi_2'), ('b', 'canceled', 'pi_4')");
     watch(store, &["invoices"]);
     record(&shop, "", 2);
-    shop.succeeds("events replay --source shop --force --wait --because test");
+    shop.succeeds("events replay --source shop --force --yes --wait --because test");
     store.wait_applied();
 
     for id in ["pi_1", "pi_2", "pi_4"] {
@@ -233,7 +233,7 @@ fn a_record_outlasts_replays_rebuilds_and_pruning(store: &TestStore) {
     let before = rows();
     watch(store, &["invoices", "invoice_lines"]);
     record(&shop, "", 3);
-    shop.succeeds("events replay --source shop --force --wait --because test");
+    shop.succeeds("events replay --source shop --force --yes --wait --because test");
     store.wait_applied();
     assert_eq!(shop.count("touched"), 0);
 

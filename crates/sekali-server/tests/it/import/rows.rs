@@ -73,7 +73,7 @@ fn a_repair_can_be_narrowed(store: &TestStore) {
     shop.import("--yes --columns customers.email", &["1 written"]);
     assert_eq!(rows(), "1@example.com|Own\n2@example.com|Name 2");
 
-    shop.succeeds("events replay --source shop --force --wait --because test");
+    shop.succeeds("events replay --source shop --force --yes --wait --because test");
     store.wait_applied();
     assert_eq!(rows(), "1@example.com|Own\n2@example.com|Name 2");
     assert_has(

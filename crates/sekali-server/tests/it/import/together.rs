@@ -47,7 +47,7 @@ fn a_rebuild_uses_the_imported_objects(store: &TestStore) {
     shop.succeeds("rebuild invoice_lines --yes");
     assert_eq!(rows(), before);
     shop.assert_nothing_to_write();
-    shop.succeeds("events replay --source shop --force --wait --because test");
+    shop.succeeds("events replay --source shop --force --yes --wait --because test");
     store.wait_applied();
     assert_eq!(shop.count("ledger where event_id not like 'evt%'"), 0);
     assert_eq!(rows(), before);

@@ -57,7 +57,14 @@ fn a_selection_skips_an_event_whose_filter_runs_out_of_time() {
     // No limit is both short and safe for a filter that has to finish. So the replay is stored
     // under a long limit while no server runs, and only then gets its endless filter.
     server.kill9();
-    let replay = ["events", "replay", "--force", "--because", "a test"];
+    let replay = [
+        "events",
+        "replay",
+        "--force",
+        "--yes",
+        "--because",
+        "a test",
+    ];
     let replay_where = |filter| [&replay[..], &["--where", filter]].concat();
     server.start.succeeds(&replay_where("true"));
     server.edit(&format!(
@@ -83,7 +90,7 @@ fn a_replay_goes_on_after_an_event_that_its_filter_cannot_judge() {
 
     // A damaged body is skipped like one whose filter runs out of time, and needs no short limit.
     server.kill9();
-    let replay = "events replay --force --because test --where .wanted";
+    let replay = "events replay --force --yes --because test --where .wanted";
     server.start.succeeds(&Vec::from_iter(replay.split(' ')));
     server.edit("drop trigger webhook_payloads_append_only");
     server.edit("update webhook_payloads set body = x'7b' where seq = 1");

@@ -119,13 +119,13 @@ fn laravels_orders_get_their_customers_and_items(store: &TestStore) {
     assert_has(
         &server
             .start
-            .fails(&["rebuild", "order_items", "--max-changes", "1"]),
+            .fails(&["rebuild", "order_items", "--max-changes", "1", "--yes"]),
         "2 rows would change",
     );
     assert_eq!(store.query("select quantity from order_items"), "9");
     server
         .start
-        .succeeds(&["rebuild", "order_items", "--max-changes", "2"]);
+        .succeeds(&["rebuild", "order_items", "--max-changes", "2", "--yes"]);
     assert_eq!(store.query("select quantity from order_items"), "2\n2");
 }
 

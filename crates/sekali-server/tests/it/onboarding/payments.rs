@@ -273,7 +273,15 @@ fn test_events_are_stored_and_run_nothing(store: &TestStore) {
     send(&server, "stripe", payment(2, 5, "usd", true), &[]);
     assert_eq!(ids(), "pi_2");
     assert!(!status().contains("wrong_environment"));
-    let replay = ["events", "replay", "evt_1", "--force", "--because", "test"];
+    let replay = [
+        "events",
+        "replay",
+        "evt_1",
+        "--force",
+        "--yes",
+        "--because",
+        "test",
+    ];
     server.start.succeeds(&replay);
     server.start.succeeds(&["rebuild", "payments", "--yes"]);
     assert_eq!(ids(), "pi_2");

@@ -140,6 +140,7 @@ fn every_order_of_arrival_shows_the_best_attempt(store: &TestStore) {
         "--source",
         "shop",
         "--force",
+        "--yes",
         "--because",
         "test",
         "--wait",

@@ -126,6 +126,7 @@ fn no_redrive_replay_or_rebuild_runs_it() {
         "--type",
         "settlement",
         "--force",
+        "--yes",
         "--because",
         "test",
     ]);

@@ -145,6 +145,7 @@ fn assert_details_and_imports_are_read(store: &TestStore, server: &Server) {
         "replay",
         &imported,
         "--force",
+        "--yes",
         "--because",
         "test",
     ]);

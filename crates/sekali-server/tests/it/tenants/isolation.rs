@@ -201,7 +201,7 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
     );
     store.wait_applied();
     let seq = store.query("select inbox_seq from webhook_variants");
-    shop.succeeds(&format!("events accept #{seq} --variant 1"));
+    shop.succeeds(&format!("events accept #{seq} --variant 1 --yes"));
     assert_eq!(rows(), "a|o1|a b|o1|corrected");
 
     // A dead letter that is read again, after its tenant has left.
@@ -221,7 +221,7 @@ fn repairs_keep_the_tenant_although_its_url_is_not_stored() {
     assert_eq!(rows(), all);
 
     // A replay, a rebuild and an erasure.
-    shop.succeeds("events replay o2 --force --because test");
+    shop.succeeds("events replay o2 --force --yes --because test");
     store.wait_applied();
     store.run("delete from payments");
     shop.succeeds("rebuild payments --yes");

@@ -179,9 +179,9 @@ fn a_redrive_and_a_replay_take_only_one_tenant(store: &TestStore) {
         &shop.succeeds("events replay --tenant b --dry-run"),
         "1 event matches",
     );
-    shop.succeeds("events replay --tenant b --force --because test --wait");
+    shop.succeeds("events replay --tenant b --force --yes --because test --wait");
     assert_eq!(replayed(), "b");
-    shop.succeeds("events replay o1 --tenant a --force --wait");
+    shop.succeeds("events replay o1 --tenant a --force --yes --wait");
     assert_eq!(replayed(), "a b");
     assert_eq!(
         shop.count("webhook_audit where subject like '%\"tenant\":\"%'"),

@@ -128,7 +128,8 @@ pub(super) fn result(event: &EventRow, evidence: &ResultEvidence) -> EventResult
     let deciding = parts.first();
     EventResult {
         kind: match deciding.map_or(PartState::NothingToDo, |part| part.state) {
-            PartState::NothingToDo | PartState::Dismissed => ResultKind::NothingToDo,
+            PartState::NothingToDo => ResultKind::NothingToDo,
+            PartState::Dismissed => ResultKind::Dismissed,
             PartState::Late => ResultKind::Late,
             PartState::Done => ResultKind::Done,
             PartState::Waiting => ResultKind::Waiting,

@@ -216,7 +216,7 @@ async fn has_any_acted(conn: &mut Conn<'_>, stats: &mut EventTypeStats) -> Resul
             match event.result.kind {
                 // An event is late only if another one was applied.
                 ResultKind::Done | ResultKind::Late => return Ok(true),
-                ResultKind::NothingToDo => {}
+                ResultKind::NothingToDo | ResultKind::Dismissed => {}
                 ResultKind::Waiting | ResultKind::Retrying | ResultKind::Failed => {
                     unfinished.push(event.seq);
                 }

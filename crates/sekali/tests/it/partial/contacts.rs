@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use sekali_db::Store;
-use sekali_engine::store::Redrive;
 use sekali_model::clock::Clock;
 use sekali_repair::corrections::AcceptVariant;
 use sekali_repair::rebuild::Rebuild;
@@ -118,12 +117,9 @@ pub(crate) async fn rebuild(store: &Store, sources: &Sources, into: &str) {
 pub(crate) async fn replay_and_accept(store: &Store, sources: &Sources, clock: &Clock) {
     let applied = "select seq from webhook_inbox where processing_status <> 'dead_letter'";
     let seqs = query(store, applied).await.concat();
-    let redrive = Redrive {
-        seqs: seqs.iter().map(|seq| seq.parse().unwrap()).collect(),
-        force: true,
-        note: None,
-    };
-    store.write(redrive).await.unwrap();
+    let seqs = seqs.iter().map(|seq| seq.parse().unwrap()).collect();
+    let replay = crate::support::requeue(store, sources, seqs, true);
+    replay.await.unwrap();
 
     let with_variants = "select distinct event_id from webhook_variants";
     let ids = query(store, with_variants).await.concat();
@@ -135,6 +131,8 @@ pub(crate) async fn replay_and_accept(store: &Store, sources: &Sources, clock: &
         for variant in story.variants {
             let event = sekali_engine::admit::identify::restore(source, &variant, clock).unwrap();
             let accept = AcceptVariant {
+                effects: None,
+                note: "a test".to_owned(),
                 id: variant.id,
                 event: event.into(),
             };

@@ -161,6 +161,8 @@ async fn an_accepted_variant_has_the_headers_of_the_first_delivery() {
         .engine
         .store()
         .write(sekali_repair::corrections::AcceptVariant {
+            effects: None,
+            note: "a test".to_owned(),
             id: variant.id,
             event,
         })

@@ -80,7 +80,10 @@ impl ReplayArgs {
             bail!("nothing has run; to run {handler}, repeat the command with --yes");
         }
 
-        let mut subject = self.audit_subject()?;
+        let mut subject = serde_json::to_value(self.chosen.filter.to_filter()?)?;
+        subject["destination"] = to.into();
+        // The jq filter itself may hold private values.
+        subject["filtered_by_body"] = self.chosen.payload.is_some().into();
         subject["handler"] = handler.into();
         subject["renamed_from"] = former.renamed_from.into();
         subject["removed"] = former.removed.into();

@@ -235,7 +235,7 @@ impl Setup<'_> {
         self.done("again");
         self.sekali
             .start
-            .succeeds(&["events", "replay", "again", "--force"]);
+            .succeeds(&["events", "replay", "again", "--force", "--yes"]);
         eventually("it has run again", || self.money("again") == "20|2");
     }
 

@@ -116,7 +116,7 @@ fn the_part_that_most_needs_attention_decides() {
         (
             "applied",
             &failure(Status::Discarded),
-            "nothing to do: wrote orders; discarded for app",
+            "dismissed: wrote orders; discarded for app",
         ),
     ] {
         let attempts = json!([[

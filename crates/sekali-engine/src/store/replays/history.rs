@@ -1,0 +1,184 @@
+//! Reads what a replay has to know about stored events: their states, and which effects have run.
+
+use std::collections::BTreeSet;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Select, ValueRows};
+use sekali_db::{Conn, Kind};
+use sekali_model::facts::AllowedEffects;
+use sekali_model::reason::{Reason, Status};
+use sekali_model::replayed::StateBeforeReplay;
+
+use crate::detail_columns;
+use crate::store::attempts::{RecordedDecision, decode_decisions};
+use crate::store::details;
+use crate::store::redrive::{StoredState, stored_state};
+
+const STEP: &str = "read the events to replay";
+
+/// A stored event with its past.
+#[derive(Clone, Debug)]
+pub(super) struct EventPast {
+    pub(super) seq: i64,
+    pub(super) source: String,
+    pub(super) event_type: String,
+    pub(super) state: StoredState,
+    /// The state as a replay would save it, without its lacked effects.
+    pub(super) before: StateBeforeReplay,
+    pub(super) allowed_effects: AllowedEffects,
+    pub(super) has_payload: bool,
+    pub(super) is_overtaken: bool,
+    pub(super) is_accepted_variant: bool,
+    /// Whether another event is the newest of its entity.
+    pub(super) is_superseded: bool,
+    /// Whether its entity was reset, and has had no event since.
+    pub(super) is_entity_reset: bool,
+    /// Whether an operator has dismissed it or its messages, and has not replayed it since.
+    pub(super) is_dismissed: bool,
+    /// The names of the effects that have run for it. `None` if its attempts are pruned.
+    pub(super) ran: Option<BTreeSet<String>>,
+    /// Whether any attempt has applied it.
+    pub(super) was_applied: bool,
+}
+
+static EVENTS: Select = Select::new(
+    concat!(
+        "i.source, i.event_type, i.event_id, i.attempts, i.response, i.http_status, i.allowed_effects, i.bypass_equal, \
+         i.overtaken_at, p.seq as payload_seq, e.last_event_id, e.reset_at, ",
+        detail_columns!()
+    ),
+    "webhook_inbox i left join webhook_payloads p on p.seq = i.seq left join webhook_entities e \
+     on e.source = i.source and e.scope = i.scope and e.entity_type = i.entity_type and e.entity_id = i.entity_id",
+    "i.seq = {0}",
+    &[Kind::Int],
+);
+
+static ATTEMPTS: Select = Select::new(
+    "id, attempt, status, reason, decisions",
+    "webhook_attempts",
+    "inbox_seq = {0}",
+    &[Kind::Int],
+);
+
+/// One row of an event's history.
+struct HistoryRow {
+    id: i64,
+    is_operator_note: bool,
+    status: Option<Status>,
+    reason: Option<Reason>,
+    decisions: String,
+}
+
+/// Reads these events, oldest first. Those that are pruned are left out.
+pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventPast>> {
+    if seqs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let keys: ValueRows<'_> = seqs.iter().copied().collect();
+
+    let rows = conn.select_all(&ATTEMPTS, &keys, |index, row| {
+        let history_row = HistoryRow {
+            id: row.get("id")?,
+            is_operator_note: row.get::<i64>("attempt")? == 0,
+            status: row.get("status")?,
+            reason: row.get("reason")?,
+            decisions: row.get("decisions")?,
+        };
+        Ok((index, history_row))
+    });
+    let mut rows = rows.await.step(STEP)?;
+    rows.sort_unstable_by_key(|(_, row)| row.id);
+    let mut histories = Vec::from_iter(seqs.iter().map(|_| Vec::new()));
+    for (index, row) in rows {
+        histories[index].push(row);
+    }
+
+    let events = conn.select_all(&EVENTS, &keys, |index, row| {
+        let history = &histories[index];
+        let state = stored_state(row)?;
+        let status = state.status.unwrap_or(Status::Received);
+        let processed_at_ms: Option<i64> = row.get("processed_at")?;
+        let overtaken_at_ms: Option<i64> = row.get("overtaken_at")?;
+        let last_event_id: Option<String> = row.get("last_event_id")?;
+        let was_applied =
+            status == Status::Processed || history.iter().any(HistoryRow::has_applied);
+
+        Ok(EventPast {
+            seq: seqs[index],
+            source: row.get("source")?,
+            event_type: row.get("event_type")?,
+            before: StateBeforeReplay {
+                status,
+                reason: state.reason,
+                detail: details::of_event(row)?,
+                message: row.get("error_message")?,
+                attempts: state.attempts,
+                processed_at_ms,
+                response: row.get::<Option<Vec<u8>>>("response")?.map(hex::encode),
+                http_status: row.get("http_status")?,
+                lacked_effects: Vec::new(),
+            },
+            allowed_effects: row.get::<Option<_>>("allowed_effects")?.unwrap_or_default(),
+            has_payload: row.get::<Option<i64>>("payload_seq")?.is_some(),
+            is_overtaken: status == Status::DeadLetter
+                && overtaken_at_ms.is_some()
+                && overtaken_at_ms == processed_at_ms,
+            is_accepted_variant: row.get("bypass_equal")?,
+            is_superseded: last_event_id.is_some_and(|id| id != state.event_id),
+            is_entity_reset: row.get::<Option<i64>>("reset_at")?.is_some(),
+            is_dismissed: status == Status::Discarded || ends_with_dismissal(history),
+            ran: effects_that_ran(seqs[index], was_applied, history),
+            was_applied,
+            state,
+        })
+    });
+    let mut events = events.await.step(STEP)?;
+    events.sort_unstable_by_key(|event| event.seq);
+    Ok(events)
+}
+
+impl HistoryRow {
+    fn has_applied(&self) -> bool {
+        !self.is_operator_note && self.status == Some(Status::Processed)
+    }
+}
+
+/// Returns whether an operator has dismissed the event's messages, and no replay has sent it since.
+fn ends_with_dismissal(history: &[HistoryRow]) -> bool {
+    let is_dismissal = |row: &HistoryRow| row.reason == Some(Reason::DiscardedByOperator);
+    let Some(dismissal) = history.iter().rposition(is_dismissal) else {
+        return false;
+    };
+
+    // Only the note of a replay to a destination has a status that is not pending.
+    // Any other replay may have run only effects that write rows.
+    let has_sent = |row: &HistoryRow| {
+        row.reason == Some(Reason::Replayed) && row.status.is_some_and(Status::is_applied)
+    };
+    let was_applied_before = history[..dismissal].iter().any(HistoryRow::has_applied);
+    was_applied_before && !history[dismissal..].iter().any(has_sent)
+}
+
+/// Returns the names of the effects that have done something for an event, if that is known.
+fn effects_that_ran(
+    seq: i64,
+    was_applied: bool,
+    history: &[HistoryRow],
+) -> Option<BTreeSet<String>> {
+    // Attempts are pruned oldest first. If a replay comes before any attempt, the first is gone.
+    let is_replay = |row: &&HistoryRow| row.reason == Some(Reason::Replayed);
+    let first = history
+        .iter()
+        .find(|row| !row.is_operator_note || is_replay(row));
+    if was_applied && first.is_none_or(|row| row.is_operator_note) {
+        return None;
+    }
+
+    let applied = history.iter().filter(|row| row.has_applied());
+    let decisions =
+        applied.flat_map(|row| decode_decisions::<RecordedDecision>(seq, &row.decisions));
+    let names = decisions
+        .filter(RecordedDecision::has_run)
+        .map(|decision| decision.effect);
+    Some(names.collect())
+}
