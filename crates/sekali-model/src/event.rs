@@ -436,6 +436,15 @@ impl ClaimedEvent {
         })
     }
 
+    /// Returns whether a replay runs an effect that did not exist when the event was applied.
+    pub fn is_new_effect(&self, effect: &str) -> bool {
+        let mut names = self
+            .before_replay
+            .iter()
+            .flat_map(|before| &before.new_effects);
+        names.any(|name| name == effect)
+    }
+
     /// Returns the event id as effects read it.
     /// If admission has stored the event under [`webhook_id`], this is the sender's id.
     pub fn id_for_effects(&self) -> &str {

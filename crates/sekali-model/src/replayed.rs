@@ -25,6 +25,8 @@ pub struct StateBeforeReplay {
     pub http_status: Option<i64>,
     /// The names of the effects that had certainly not run for the event.
     pub lacked_effects: Vec<String>,
+    /// Those of them that no attempt had even considered.
+    pub new_effects: Vec<String>,
 }
 
 /// Which of the effects that match an event its replay runs.

@@ -135,6 +135,8 @@ pub struct Plan<'s> {
     pub is_found_right: bool,
     /// Whether a replay runs the effect as if the event had never been applied.
     pub runs_afresh: bool,
+    /// Whether a replay runs the effect, and it did not exist when the event was applied.
+    pub is_new: bool,
 }
 
 /// The part of a plan that depends on the effect's kind.

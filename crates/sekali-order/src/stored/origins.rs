@@ -220,7 +220,6 @@ impl Renumbering<'_> {
 }
 
 /// The event that is being applied, compared with the events that its entity's origins refer to.
-#[derive(Clone)]
 pub struct IncomingEvent {
     /// For the index of each of those events, whether the incoming event is newer.
     is_newer: Vec<bool>,
@@ -240,9 +239,9 @@ impl IncomingEvent {
         is_own_value || self.is_newer[*origin]
     }
 
-    /// Lets the event overwrite the values of the event with this index, even if that is not older.
-    pub(crate) fn overrule(&mut self, origin: usize) {
-        self.is_newer[origin] = true;
+    /// Sets whether the event may overwrite the values of the event with this index.
+    pub(crate) fn set_overwrites(&mut self, origin: usize, overwrites: bool) {
+        self.is_newer[origin] = overwrites;
     }
 }
 
@@ -398,6 +397,19 @@ impl EntityOrigins {
 
     fn table_row(&self, table: &str) -> &TableRow {
         self.tables.get(table).unwrap_or(&self.unlisted)
+    }
+
+    /// Returns the event that counts as the origin of a table only because the table is not listed.
+    pub(crate) fn assumed_origin(&self, table: &str) -> Option<&Position> {
+        if self.tables.contains_key(table) {
+            return None;
+        }
+        self.events.get(self.unlisted.newest?)
+    }
+
+    /// Records that no event has written a table.
+    pub(crate) fn forget(&mut self, table: &str) {
+        self.tables.insert(table.to_owned(), TableRow::default());
     }
 
     /// Returns the origins of the row in a table, as indexes into [`Self::events`].

@@ -224,6 +224,7 @@ impl Sent {
                 failure: None,
                 is_found_right: false,
                 runs_afresh: false,
+                is_new: false,
             });
         })
     }

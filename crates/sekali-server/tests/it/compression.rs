@@ -193,8 +193,8 @@ fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {
     server
         .start
         .succeeds(&["events", "replay", "e-1", "--force", "--yes"]);
-    eventually("the event is given up", || {
-        reason("webhook_inbox") == "dead_letter|payload_damaged"
+    eventually("the replay fails", || {
+        store.query("select count(*) from webhook_attempts where reason = 'payload_damaged'") == "1"
     });
 }
 

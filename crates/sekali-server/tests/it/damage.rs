@@ -175,10 +175,8 @@ fn no_replay_runs_an_event_whose_order_is_undecodable() {
     eventually("it is skipped", || {
         server.log().contains("replay.event_skipped")
     });
-    replay("--force");
-    eventually("it is a dead letter", || {
-        store.query("select status_detail from webhook_inbox") == "order_undecodable"
-    });
+    replay("--force --yes");
+    eventually("it fails", || server.log().contains("replay.event_failed"));
     assert_eq!(store.query("select count(*) from webhook_outbox"), "1");
     assert_eq!(store.query("select name from people"), "Edited");
 }
@@ -279,7 +277,7 @@ fn undecodable_headers_do_not_count_as_none() {
     );
     sekali.succeeds(&["events", "replay", "#1", "--force", "--yes"]);
     eventually("a worker refuses it", || {
-        store.query("select status_reason from webhook_inbox") == "payload_damaged"
+        store.query("select count(*) from webhook_attempts where reason = 'payload_damaged'") == "1"
     });
 }
 

@@ -90,6 +90,7 @@ pub(super) async fn describe<'s>(
                 .key()
                 .is_some_and(|key| right_tables.contains(key.table())),
             runs_afresh: matched.event.runs_afresh(effect.name()),
+            is_new: matched.event.is_new_effect(effect.name()),
         });
     }
 

@@ -37,7 +37,7 @@ const BATCH_BUDGET: Duration = Duration::from_secs(1);
 /// The maximum number of replays that run at once. The others wait.
 const MAX_CONCURRENT_REPLAYS: i64 = 16;
 /// The bounds of the pause between two looks at a replay whose last events have not ended.
-/// Within them, the pause is as long as the wait has been, since a paused destination may take days.
+/// Within them, it is as long as the wait has been, since a paused destination may take days.
 const MIN_OUTCOME_PAUSE: Duration = Duration::from_millis(250);
 const MAX_OUTCOME_PAUSE: Duration = Duration::from_secs(600);
 

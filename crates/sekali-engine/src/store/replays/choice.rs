@@ -324,8 +324,12 @@ impl ChooseReplayed {
         // So their failures are ordinary ones, which Sekali retries.
         let is_owed = self.scope == ReplayScope::IgnoredLive || is_notice;
         let lacking = effects.iter().filter(|effect| effect.is_lacking);
+        let lacked_effects = Vec::from_iter(lacking.map(|effect| effect.name.clone()));
+        let mut new_effects = lacked_effects.clone();
+        new_effects.retain(|name| !past.considered.contains(name));
         let before = StateBeforeReplay {
-            lacked_effects: lacking.map(|effect| effect.name.clone()).collect(),
+            lacked_effects,
+            new_effects,
             ..past.before.clone()
         };
 

@@ -23,7 +23,7 @@ pub(super) struct EventPast {
     pub(super) source: String,
     pub(super) event_type: String,
     pub(super) state: StoredState,
-    /// The state as a replay would save it, without its lacked effects.
+    /// The state as a replay would save it, without its lists of effects.
     pub(super) before: StateBeforeReplay,
     pub(super) allowed_effects: AllowedEffects,
     pub(super) has_payload: bool,
@@ -37,6 +37,8 @@ pub(super) struct EventPast {
     pub(super) is_dismissed: bool,
     /// The names of the effects that have run for it. `None` if its attempts are pruned.
     pub(super) ran: Option<BTreeSet<String>>,
+    /// The names of the effects that an attempt has run or skipped for it.
+    pub(super) considered: BTreeSet<String>,
     /// Whether any attempt has applied it.
     pub(super) was_applied: bool,
 }
@@ -117,6 +119,7 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
                 response: row.get::<Option<Vec<u8>>>("response")?.map(hex::encode),
                 http_status: row.get("http_status")?,
                 lacked_effects: Vec::new(),
+                new_effects: Vec::new(),
             },
             allowed_effects: row.get::<Option<_>>("allowed_effects")?.unwrap_or_default(),
             has_payload: row.get::<Option<i64>>("payload_seq")?.is_some(),
@@ -128,6 +131,11 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
             is_entity_reset: row.get::<Option<i64>>("reset_at")?.is_some(),
             is_dismissed: status == Status::Discarded || ends_with_dismissal(history),
             ran: effects_that_ran(seqs[index], was_applied, history),
+            considered: history
+                .iter()
+                .flat_map(|row| decode_decisions::<RecordedDecision>(seqs[index], &row.decisions))
+                .map(|decision| decision.effect)
+                .collect(),
             was_applied,
             state,
         })

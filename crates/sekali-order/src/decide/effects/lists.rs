@@ -110,7 +110,7 @@ impl<'a, 's> EffectDecider<'a, 's> {
         if newer_list.is_none() {
             // The stored order has no newer list. But a newer event of the entity may have had it
             // under another name, before the configuration changed.
-            let writes = self.order.limiting_writes();
+            let writes = self.order.limiting_writes;
             if request.order == EffectOrder::LatestWins
                 && let Some(newer_events) = self.order.newer_events()?
                 && newer_events.had_list(&list.id, writes)?

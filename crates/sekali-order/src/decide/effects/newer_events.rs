@@ -32,8 +32,6 @@ pub(super) struct NewerEvents<'a, 's> {
     /// Whether these are certainly all newer events: none is pruned or erased, and the entity has
     /// fewer than [`RECENT_EVENTS`].
     pub(super) is_complete: bool,
-    /// Whether none of them is pruned or erased.
-    have_all_bodies: bool,
 }
 
 /// Which writes of the newer events limit a late event.
@@ -95,16 +93,8 @@ impl<'a, 's> NewerEvents<'a, 's> {
         Ok(Self {
             facts,
             is_complete: recent.len() < RECENT_EVENTS && have_all_bodies,
-            have_all_bodies,
             events: events.into_iter().flatten().collect(),
         })
-    }
-
-    /// Returns whether the present configuration explains all that the events have written: their
-    /// bodies are stored, and none of their effects has since been renamed or removed.
-    pub(super) fn are_understood(&self) -> Result<bool> {
-        let ran = for_all(&self.events, |past| self.effects_that_ran(past))?;
-        Ok(self.have_all_bodies && ran.iter().all(|effects| effects.is_some()))
     }
 
     /// Removes from `allowed` whatever the newer events have written to a row.
@@ -145,18 +135,22 @@ impl<'a, 's> NewerEvents<'a, 's> {
         if writes == LimitingWrites::Configured {
             return Ok(true);
         }
-        match self.effects_that_ran(past)? {
+        match effects_that_ran(self.facts, past)? {
             Some(names) => Ok(names.iter().any(|name| name == effect)),
             // The attempts are pruned, or an effect has been renamed.
             // This effect may have run under another name.
             None => Ok(true),
         }
     }
+}
 
-    fn effects_that_ran(&self, past: &PastEvent<'_>) -> Result<&'a Option<Vec<String>>> {
-        let seq = past.origin.seq;
-        known(&self.facts.ran, &seq, || MissingFact::Ran(seq))
-    }
+/// Returns the names of the effects that have run for a stored event, if they are known.
+pub(super) fn effects_that_ran<'f>(
+    facts: &'f Facts<'_>,
+    past: &PastEvent<'_>,
+) -> Result<&'f Option<Vec<String>>> {
+    let seq = past.origin.seq;
+    known(&facts.ran, &seq, || MissingFact::Ran(seq))
 }
 
 /// Returns what is left of a late event's allowed changes, if a newer event has made `newer_write`

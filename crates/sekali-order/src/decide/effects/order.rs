@@ -23,11 +23,11 @@ use std::sync::Arc;
 use sekali_model::order::EffectOrder;
 
 use super::comparer::OriginComparer;
-use super::newer_events::{LimitingWrites, NewerEvents};
+use super::newer_events::{LimitingWrites, NewerEvents, effects_that_ran};
 use crate::decide::entity::EntityBefore;
 use crate::decide::entity::tie::PositionedEvent;
 use crate::decision::Comparison;
-use crate::event::{OrderEvent, Plan, PlanAction};
+use crate::event::{OrderEvent, Plan};
 use crate::ids::{EventRef, ListId, RowId};
 use crate::rules::compare::Freshness;
 use crate::rules::row::{AllowedChanges, RowChange, RowOrigins};
@@ -53,8 +53,10 @@ pub(super) struct EventOrder<'a, 's> {
     comparer: Option<OriginComparer<'a, 's>>,
     /// Loaded when a late event first gets to write something.
     newer_events: Option<NewerEvents<'a, 's>>,
-    /// The ids of the entity's events whose origins do not limit the present plan.
-    overruled: Vec<&'a str>,
+    /// Whether the present plan may overwrite what an earlier run of this event wrote.
+    overwrites_own: bool,
+    /// Which writes of newer events limit the present plan.
+    pub(super) limiting_writes: LimitingWrites,
     changes: OrderChanges,
     /// Whether the event has become the origin of anything.
     has_written: bool,
@@ -67,8 +69,6 @@ struct EntityOrder<'a> {
     /// The origins with the event's writes. The last of their events is this event.
     origins: EntityOrigins,
     /// Which of the other events in `origins` this event is newer than.
-    compared: IncomingEvent,
-    /// Which of them the present plan may overwrite. Outside of a replay, those are the same.
     event: IncomingEvent,
     /// The entity's new tombstone. It is `None` unless the event is the entity's newest to create
     /// or delete some row.
@@ -203,7 +203,6 @@ impl<'a> EntityOrder<'a> {
             state_before: &entity.state,
             origins_before: &entity.origins,
             origins,
-            compared: incoming.clone(),
             event: incoming,
             is_deleted: None,
             machine_state: None,
@@ -234,76 +233,86 @@ impl<'a, 's> EventOrder<'a, 's> {
             entity,
             comparer: None,
             newer_events: None,
-            overruled: Vec::new(),
+            overwrites_own: false,
+            limiting_writes: LimitingWrites::Made,
             changes: OrderChanges::default(),
             has_written: false,
         })
     }
 
-    /// Decides which origins limit a plan. Call it before the plan is decided.
+    /// Adjusts the limits to a plan that a replay runs. Call it before the plan is decided.
     ///
     /// A plan that [runs afresh](Plan::runs_afresh) may overwrite the event's own values.
     ///
-    /// Its effect may also be newer than the stored origins. Those take the entity's last event for
-    /// the writer of every table that they do not list. So the plan of a late event disregards them
-    /// if it can, and is limited by what the newer events would write today.
+    /// A [new](Plan::is_new) effect may have a table that is newer than the stored origins. Those
+    /// name an origin for every table that they do not list, so that one has to be forgotten.
     ///
     /// Example: an order is paid and then shipped. The user adds the table `payments`, which only
     /// the payment writes. The origins say that the shipment wrote it, and would leave it empty.
     pub(super) fn begin_plan(&mut self, plan: &Plan<'s>) -> Result<()> {
-        if !plan.runs_afresh && self.overruled.is_empty() {
+        self.limiting_writes = if plan.is_new {
+            LimitingWrites::Configured
+        } else {
+            LimitingWrites::Made
+        };
+
+        let unwritten_table = if plan.is_new {
+            self.unwritten_table(plan)?
+        } else {
+            None
+        };
+        let has_changed = self.overwrites_own != plan.runs_afresh;
+        self.overwrites_own = plan.runs_afresh;
+        let Some(entity) = &mut self.entity else {
             return Ok(());
-        }
+        };
 
-        self.overruled.clear();
-        if plan.runs_afresh {
-            self.overruled.push(&self.event.position.event_id);
-            if self.can_disregard_origins(plan)?
-                && let Some(entity) = &self.entity
-            {
-                let origins = entity.origins_before.events().iter();
-                self.overruled
-                    .extend(origins.map(|origin| origin.event_id.as_str()));
-            }
+        if let Some(table) = unwritten_table {
+            entity.origins.forget(&table.name);
         }
-
-        if let Some(entity) = &mut self.entity {
-            entity.event = entity.compared.clone();
-            for (index, origin) in entity.origins_before.events().iter().enumerate() {
-                if self.overruled.contains(&origin.event_id.as_str()) {
-                    entity.event.overrule(index);
-                }
+        if has_changed {
+            let mut origins = entity.origins_before.events().iter();
+            let own_id = &self.event.position.event_id;
+            if let Some(index) = origins.position(|origin| origin.event_id == *own_id) {
+                entity.event.set_overwrites(index, plan.runs_afresh);
             }
         }
         Ok(())
     }
 
-    /// Returns whether the newer events show all that they would write to a plan's table.
-    fn can_disregard_origins(&mut self, plan: &Plan<'s>) -> Result<bool> {
-        let writes_rows = matches!(plan.action, PlanAction::Row(_) | PlanAction::List(_));
-        let table = plan
-            .key()
-            .and_then(|key| self.event.source.table(key.table));
-        let has_only_row_effects =
-            table.is_some_and(|table| !table.has_opaque_writes && !table.has_transitions);
-        if !writes_rows || plan.order != EffectOrder::LatestWins || !has_only_row_effects {
-            return Ok(false);
+    /// Returns a plan's table if the event that counts as its origin has certainly not written it.
+    ///
+    /// A table stays as it is if a live event has written a part of its row since it was added.
+    /// The other columns then keep a false origin, and only a rebuild fills them.
+    fn unwritten_table(&self, plan: &Plan<'s>) -> Result<Option<&'s OrderedTable>> {
+        let source = &self.event.source;
+        let table = plan.key().and_then(|key| source.table(key.table));
+        let (Some(table), Some(entity)) = (table, &self.entity) else {
+            return Ok(None);
+        };
+        let Some(origin) = entity.origins.assumed_origin(&table.name) else {
+            return Ok(None);
+        };
+        if table.has_opaque_writes || table.has_transitions {
+            return Ok(None);
         }
 
-        match self.newer_events()? {
-            Some(newer_events) => newer_events.are_understood(),
-            None => Ok(false),
-        }
-    }
+        let facts = &self.snapshot.facts;
+        let Some(past) = facts.past_of(&EventRef::new(&self.event.entity, &origin.event_id))?
+        else {
+            return Ok(None);
+        };
+        let Some(ran) = effects_that_ran(facts, past)? else {
+            return Ok(None);
+        };
 
-    /// Returns which writes of newer events limit the present plan.
-    pub(super) fn limiting_writes(&self) -> LimitingWrites {
-        let disregards_origins = self.overruled.len() > 1;
-        if disregards_origins {
-            LimitingWrites::Configured
-        } else {
-            LimitingWrites::Made
-        }
+        // The attempts of this transaction are not stored yet.
+        let has_just_run = self.snapshot.finished.contains_key(&past.origin.seq);
+        let has_written = past
+            .writes_to(table, None)
+            .iter()
+            .any(|write| has_just_run || ran.iter().any(|name| name == write.effect));
+        Ok(if has_written { None } else { Some(table) })
     }
 
     /// Returns the state of the entity before the event.
@@ -348,15 +357,12 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Returns whether the event may overwrite what another event wrote.
     pub(super) fn overwrites(&mut self, order: EffectOrder, other: &Origin) -> Result<bool> {
-        if self.is_overruled(other) {
+        let is_own = other.entity == self.event.entity
+            && other.position.event_id == self.event.position.event_id;
+        if is_own && self.overwrites_own {
             return Ok(true);
         }
         self.comparer().overwrites(order, other)
-    }
-
-    fn is_overruled(&self, origin: &Origin) -> bool {
-        origin.entity == self.event.entity
-            && self.overruled.contains(&origin.position.event_id.as_str())
     }
 
     /// Decides how much of a row a write may change, with all limits that apply.
@@ -394,7 +400,7 @@ impl<'a, 's> EventOrder<'a, 's> {
 
         // The stored origins may be from another configuration, so a late event is also checked
         // against the newer events themselves.
-        let writes = self.limiting_writes();
+        let writes = self.limiting_writes;
         if request.order == EffectOrder::LatestWins
             && !permission.allowed.is_superseded()
             && let Some(table) = ordered_table

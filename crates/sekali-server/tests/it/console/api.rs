@@ -84,7 +84,7 @@ fn operations_have_unique_ids_and_examples_that_work() {
     console.server.wait_applied();
     let token = console.token("ada", "operator");
     let api = get(&console, "", "/openapi.json");
-    let wrapped_in_source = "`late`, `waiting`, `retrying` or `failed`.";
+    let wrapped_in_source = "`late`, `dismissed`, `waiting`, `retrying` or `failed`.";
     assert!(api.to_string().contains(wrapped_in_source));
 
     let mut ids = BTreeSet::new();

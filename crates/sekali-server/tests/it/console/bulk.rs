@@ -95,7 +95,9 @@ impl Operator {
         let reply = self.console.ask(
             &request,
             &[("Cookie", &self.cookie)],
-            &body.append_pair("why", "fixed").finish(),
+            &body
+                .extend_pairs([("why", "fixed"), ("confirmed", "on")])
+                .finish(),
         );
         assert_eq!(reply.status, 303, "{}", reply.text());
         reply.header("location").unwrap().to_owned()
@@ -138,14 +140,7 @@ fn a_retry_takes_exactly_what_was_counted(store: &TestStore) {
     let outcome = ada.press(&groups, "Retry 2");
     assert_eq!(ada.press(&groups, "Retry 2"), outcome, "a double click");
     ada.wait_for(&outcome, "2 changed, 0 unchanged, 0 failed");
-    let preview = ada.wait_for(
-        "/replays?source=orders",
-        "3 matching events will be skipped",
-    );
-    ada.wait_for(
-        &ada.press(&preview, "Replay 2"),
-        "2 changed, 0 unchanged, 0 failed",
-    );
+    ada.wait_for("/replays?source=orders", "2 events can be replayed");
 
     ada.console.server.restart();
     ada.console.address = ada.console.server.admin_address();
@@ -188,11 +183,11 @@ fn messages_are_listed_retried_and_replayed(store: &TestStore) {
         ">c</a>",
     );
 
-    let preview = ada.wait_for("/replays?source=orders&destination=there", "Replay 3");
+    let preview = ada.wait_for("/replays?source=orders&destination=there", "3 events will");
     ada.send("late", 1, "paid");
     store.wait_applied();
     assert_has(
-        &ada.wait_for(&ada.press(&preview, "Replay 3"), ">finished<"),
+        &ada.wait_for(&ada.press(&preview, "Replay"), ">finished<"),
         "3 changed, 0 unchanged, 0 failed",
     );
 }

@@ -199,7 +199,7 @@ fn an_event_that_changed_no_row_is_not_shown_as_applied() {
             .run(&[&["events", "replay", "--force", "--yes", "--wait"], which].concat());
         assert_has(
             &String::from_utf8_lossy(&output.stdout),
-            "0 applied, 0 failed, 1 ",
+            "0 changed, 1 unchanged, 0 failed",
         );
     }
 }

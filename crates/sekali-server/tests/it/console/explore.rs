@@ -313,8 +313,7 @@ fn a_replay_for_a_new_effect_adds_its_row_to_those_that_were_written() {
     let config = start.read("sekali.toml").replace("[[destination]]", teams);
     std::fs::write(start.folder.path().join("sekali.toml"), config).unwrap();
     people.run("reload");
-    let said = start.succeeds(&["events", "replay", "e-p1", "--force", "--yes"]);
-    assert_has(&said, "does not fill the table of a new upsert");
+    start.succeeds(&["events", "replay", "e-p1", "--effect", "upsert teams"]);
     store.wait_applied();
 
     assert_eq!(

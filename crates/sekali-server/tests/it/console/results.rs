@@ -210,10 +210,10 @@ fn a_retry_repeats_only_the_part_that_failed(store: &TestStore) {
         shop.run(&format!("events dismiss {id} --because test"));
     }
     assert_eq!(ids(&shop.with("failed,retrying,waiting")), "");
-    assert_eq!(ids(&shop.with("nothing-to-do")), "again unfit unwanted");
+    assert_eq!(ids(&shop.with("dismissed")), "again unfit");
     assert_has(&shop.page("/failures"), "No effect, handler or destination");
     shop.run("entities erase shop c --yes");
-    assert_eq!(ids(&shop.with("nothing-to-do")), "again unfit unwanted");
+    assert_eq!(ids(&shop.with("nothing-to-do")), "unwanted");
 }
 
 fn only_a_replay_replaces_a_message_and_no_retry_sends_it_twice(store: &TestStore) {

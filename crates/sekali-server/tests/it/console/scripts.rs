@@ -65,7 +65,7 @@ fn a_request_repeated_with_its_key_has_no_second_effect() {
         page.split("name=\"once\" value=\"").nth(1).unwrap(),
     );
     let once = once.split('"').next().unwrap();
-    let body = format!("form={key}&once={once}&source=orders&why=twice&per_second=200");
+    let body = format!("form={key}&once={once}&source=orders&why=twice&effect:upsert+orders=on");
     for _ in 0..2 {
         let sent = console.ask("POST /replays", &[("Cookie", &*cookie)], &body);
         assert_eq!(sent.status, 303, "{}", sent.text());

@@ -137,8 +137,7 @@ fn only_a_forced_replay_takes_it(store: &TestStore) {
     };
     for filter in [&["--wait"][..], &["--wait", "--where", ".entity == \"n\""]] {
         let (said, parent) = replay(filter);
-        assert!(said.contains(NOTE), "{said}");
-        assert!(said.contains("skipped 1 of 1 event"), "{said}");
+        assert!(said.contains("leaves out 1 event: overtaken"), "{said}");
         assert_eq!(parent, "root");
     }
     let (said, _) = replay(&["--dry-run", "--where", ".entity == \"other\""]);

@@ -254,7 +254,8 @@ fn no_repair_gets_a_message_past_the_hold_or_loses_one() {
     shop.wait_until_held(4);
 
     shop.succeeds("events redrive --source shop --result failed,retrying");
-    shop.succeeds("events replay --source shop --entity sub_2 --force --yes --wait --because test");
+    shop.succeeds("events replay --source shop --entity sub_2 --force --yes --because test");
+    shop.wait_until_held(5);
     shop.succeeds("rebuild stripe_subscriptions --yes");
     shop.succeeds("prune");
     shop.succeeds("entities erase shop --customer cus_3 --yes --force");

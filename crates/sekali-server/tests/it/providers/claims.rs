@@ -131,17 +131,10 @@ fn no_redrive_replay_or_rebuild_runs_it() {
         "test",
     ]);
     eventually("a worker refuses it", || {
-        server.status("o:settlement:201@contradicted") == "dead_letter"
+        server.log().contains("replay.event_failed")
     });
     assert_eq!(server.column("select status from orders", &[]), ["pending"]);
     assert_eq!(application.asked().len(), 1);
-
-    assert_has(
-        &commands.fails(&["status", "--json"]),
-        "signature_contradicted",
-    );
-    commands.succeeds(&["events", "dismiss", "#2", "--because", "forged"]);
-    assert_has(&commands.succeeds(&["status"]), "All is well");
 }
 
 #[test]

@@ -112,6 +112,23 @@ fn a_new_table_is_filled_although_the_newest_event_does_not_write_it() {
 }
 
 #[test]
+fn a_new_table_gets_the_columns_of_events_that_arrived_late() {
+    let store = TestStore::sqlite();
+    let shop = serve(&store);
+    let mut created = event("a", 1, "created");
+    created["note"] = "gift".into();
+    for event in [event("a", 3, "shipped"), created] {
+        send(&shop, &event);
+    }
+    add_states(&shop, "");
+    assert_has(&replay(&shop, "--effect states").1, "2 changed");
+    assert_eq!(
+        shop.settled("select status || note from states"),
+        "shippedgift"
+    );
+}
+
+#[test]
 fn a_repeat_needs_a_yes_or_the_name_of_its_effect() {
     let store = TestStore::sqlite();
     let shop = serve(&store);

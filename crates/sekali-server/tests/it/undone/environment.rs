@@ -93,7 +93,7 @@ fn the_printed_replay_pays_the_ignored_live_events_and_no_others(store: &TestSto
     assert_eq!(problems(&shop), "wrong_environment 2");
 
     let printed = replay(&shop);
-    assert_has(&printed, "leaves out 1 other ignored event");
+    assert_has(&printed, "leaves out 1 event: not ignored because");
     assert!(!printed.contains("skipped"), "{printed}");
     // Without `--since`, it still leaves out what was ignored for another reason.
     shop.fails("events replay --source shop --status ignored_unmatched --because again");
