@@ -12,7 +12,7 @@ use crate::document::Document;
 use crate::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
 use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
-use crate::private::Private;
+use crate::private::{Private, without_texts_of};
 use crate::reason::{Detail, Outcome, Reason, Status};
 use crate::replayed::StateBeforeReplay;
 
@@ -367,6 +367,8 @@ pub struct ClaimedEvent {
     pub was_read_back: bool,
     /// The values to redact from error messages.
     pub private: Private,
+    /// The body, once a worker has taken it to plan the effects. Only errors need it then.
+    pub taken_body: Option<Bytes>,
     /// The answer that an earlier attempt stored.
     pub stored_answer: Option<StoredAnswer>,
     /// The application's final refusal, if it was stored while the event's effects were still to
@@ -377,6 +379,15 @@ pub struct ClaimedEvent {
 }
 
 impl ClaimedEvent {
+    /// Returns an error of this event as the log may have it, without the texts of its body.
+    pub fn loggable(&self, error: &str) -> String {
+        let body = self.body.as_ref().or(self.taken_body.as_ref());
+        let body = body.map_or(&[][..], |body| body);
+        let context = self.context.as_deref().unwrap_or_default();
+        let ids = [&self.position.event_id, &self.entity_id, &self.event_type];
+        without_texts_of(error, &[body, context.as_bytes()], &ids.map(String::as_str))
+    }
+
     /// Creates the first attempt at an event that was just stored, without reading it back.
     pub fn new(
         event: &NewEvent,
@@ -414,6 +425,7 @@ impl ClaimedEvent {
             document: event.document.clone(),
             was_read_back: false,
             private: Private::default(),
+            taken_body: None,
             stored_answer: None,
             early_refusal: None,
             has_damaged_answer: false,

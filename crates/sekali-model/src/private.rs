@@ -4,19 +4,27 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::LazyLock;
 
+use aho_corasick::{AhoCorasick, MatchKind};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sekali_verify::{Json, Pointer, Text};
 
 use folded::CaseFoldedText;
 use inner::each_document;
+pub use words::without_texts_of;
 
 mod folded;
 mod inner;
+mod words;
 
 /// The placeholder for a private value.
 pub const HIDDEN: &str = "•••";
+
+/// The name of a member that is private wherever it is, since its value lets anyone complete or
+/// read a payment.
+pub const CLIENT_SECRET: &str = "client_secret";
 
 /// Values of at least this length are redacted even inside a word, because they are unlikely to
 /// match by chance.
@@ -95,34 +103,84 @@ pub fn holds_former_values(name: &str) -> bool {
             .any(|start| name.starts_with(start))
 }
 
-/// Hides the values at private paths and their former values.
-/// If such a value is a distinctive string, its copies elsewhere are hidden too.
+/// Returns whether a body may have private values, without parsing it.
+pub fn may_have_private(body: &[u8], paths: &[Pointer]) -> bool {
+    static NAME: LazyLock<Option<AhoCorasick>> =
+        LazyLock::new(|| AhoCorasick::new([CLIENT_SECRET]).ok());
+    !paths.is_empty() || NAME.as_ref().is_none_or(|name| name.is_match(body))
+}
+
+/// Calls `change` on each private value: those at the paths, their former values, and each
+/// [`CLIENT_SECRET`].
+fn visit_private(json: &mut Json<'_>, paths: &[Steps<'_>], change: &mut dyn FnMut(&mut Json<'_>)) {
+    each_document(json, paths, &mut |document, paths| {
+        visit_with_former(document, paths, |value| change(value));
+        walk(document, &mut |name, value| {
+            if name == Some(CLIENT_SECRET) && matches!(value, Json::String(_)) {
+                change(value);
+            }
+        });
+    });
+}
+
+/// Hides the private values, and every copy of their distinctive strings, also inside longer ones.
 pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
     const PLACEHOLDER: Json<'static> = Json::String(Text::Borrowed(HIDDEN));
     let paths = steps_of(paths);
 
     let mut texts = BTreeSet::new();
-    each_document(json, &paths, &mut |document, paths| {
-        visit_with_former(document, paths, |value| {
-            // Only strings are searched for elsewhere.
-            // The parts of a private object, such as its country, reveal nothing by themselves.
-            if let Json::String(text) = std::mem::replace(value, PLACEHOLDER)
-                && text.as_bytes().len() >= DISTINCTIVE_BYTES
+    visit_private(json, &paths, &mut |value| {
+        collect_distinctive(&mut texts, value);
+        *value = PLACEHOLDER;
+    });
+    if texts.is_empty() {
+        return;
+    }
+
+    let copies = AhoCorasick::builder()
+        .ascii_case_insensitive(true)
+        .match_kind(MatchKind::LeftmostLongest)
+        .build(&texts);
+    let Ok(copies) = copies else {
+        *json = PLACEHOLDER;
+        return;
+    };
+    let placeholders = vec![HIDDEN; texts.len()];
+    each_document(json, &paths, &mut |document, _| {
+        walk(document, &mut |_, value| {
+            if let Json::String(text) = value
+                && copies.is_match(text.as_bytes())
             {
-                texts.insert(text.as_bytes().to_vec());
+                let whole = String::from_utf8_lossy(text.as_bytes());
+                *text = Text::Unescaped(copies.replace_all(&whole, &placeholders));
             }
         });
     });
+}
 
-    if !texts.is_empty() {
-        each_document(json, &paths, &mut |document, _| {
-            walk(document, &mut |_, value| {
-                if matches!(value, Json::String(text) if texts.contains(text.as_bytes())) {
-                    *value = PLACEHOLDER;
-                }
-            });
-        });
+/// Adds the strings of a private value that are unlikely to occur elsewhere by chance, with their
+/// ASCII letters in lower case.
+///
+/// Inside an object or a list, that leaves out keywords such as `payment_intent`. They reveal
+/// nothing, and the event's type would lose them too.
+fn collect_distinctive(found: &mut BTreeSet<String>, value: &mut Json<'_>) {
+    let is_keyword = |text: &[u8]| {
+        text.iter()
+            .all(|byte| byte.is_ascii_lowercase() || *byte == b'_')
+    };
+    let mut add = |text: &[u8]| {
+        if text.len() >= DISTINCTIVE_BYTES && text != HIDDEN.as_bytes() {
+            found.insert(String::from_utf8_lossy(text).to_ascii_lowercase());
+        }
+    };
+
+    if let Json::String(text) = value {
+        add(text.as_bytes());
     }
+    walk(value, &mut |_, member| match member {
+        Json::String(text) if !is_keyword(text.as_bytes()) => add(text.as_bytes()),
+        _ => {}
+    });
 }
 
 /// Calls `visit` on every member and item below a value, with the member's name.
@@ -288,30 +346,23 @@ pub struct Private {
 impl Private {
     /// Collects the values at the private paths of a body.
     pub fn of(body: &[u8], paths: &[Pointer]) -> Self {
-        if paths.is_empty() {
+        if !may_have_private(body, paths) {
             return Self::default();
         }
 
         let mut values = BTreeSet::new();
         let mut distinctive = BTreeSet::new();
-        let json = Json::parse(body);
-        let parsed = json.map(|mut json| {
-            each_document(&mut json, &steps_of(paths), &mut |document, paths| {
-                visit_with_former(document, paths, |value| {
-                    collect(&mut values, value);
-                    if let Json::String(text) = value
-                        && text.as_bytes().len() >= DISTINCTIVE_BYTES
-                    {
-                        distinctive.insert(String::from_utf8_lossy(text.as_bytes()).into_owned());
-                    }
-                });
+        let parsed = Json::parse(body).map(|mut json| {
+            visit_private(&mut json, &steps_of(paths), &mut |value| {
+                collect(&mut values, value);
+                collect_distinctive(&mut distinctive, value);
             });
         });
         values.remove("");
 
         Self {
             // Searching for too many values would delay other events.
-            hides_all: parsed.is_err() || values.len() > MAX_VALUES,
+            hides_all: (parsed.is_err() && !paths.is_empty()) || values.len() > MAX_VALUES,
             values,
             distinctive,
         }
@@ -320,6 +371,7 @@ impl Private {
     /// Returns whether a value contains a private string. An effect may read such a value from a
     /// field that is not private, as when `/receipt/email` repeats `/data/email`.
     pub fn is_repeated_in(&self, value: &str) -> bool {
+        let value = value.to_ascii_lowercase();
         self.distinctive.iter().any(|text| value.contains(text))
     }
 
@@ -450,6 +502,18 @@ mod tests {
             (
                 "/email",
                 r#"{"email":"X@example.test","receipt":{"to":["X@example.test","kept"]}}"#,
+            ),
+            (
+                "/billing",
+                r#"{"billing":{"to":["X@example.test"],"kind":"kept_kind"},"a":"X@example.test","b":"kept_kind"}"#,
+            ),
+            (
+                "/email",
+                r#"{"email":"x@example.test","note":"kept for X@EXAMPLE.test"}"#,
+            ),
+            (
+                "/other",
+                r#"{"intent":{"client_secret":"pi_1_secret_X"},"url":"kept?s=pi_1_secret_X"}"#,
             ),
         ] {
             let mut json = Json::parse(body.as_bytes()).unwrap();

@@ -260,8 +260,8 @@ impl Status {
 codes! {
     /// The permissions of a user of the console or the API.
     Role {
-        Viewer = "viewer", "Can view everything except private values, and cannot make changes.";
-        Operator = "operator", "Can view everything, and can retry events and messages.";
+        Viewer = "viewer", "Sees ids, types, times, results, states and amounts, and cannot make changes.";
+        Operator = "operator", "Sees everything but private values, and can retry events and messages.";
     }
 }
 

@@ -340,27 +340,17 @@ impl Source {
 
     /// Returns the values of a body that no error may quote.
     pub fn private_values(&self, body: &[u8]) -> Private {
-        let private = if self.personal.is_empty() {
-            Private::of(body, &self.private)
-        } else {
-            self.personal_values(body)
-        };
-        private.with_secrets(body, &self.body_secrets)
+        Private::of(body, &self.private).with_secrets(body, &self.body_secrets)
     }
 
-    /// Returns the paths whose values a viewer must not see in a row: the private ones, and those
+    /// Returns the paths whose values nobody may see in a row: the private ones, and those
     /// that hold the sender's secret.
     pub fn hidden_paths(&self) -> Vec<Pointer> {
         let secrets = self
             .body_secrets
             .iter()
             .filter_map(|name| format!("/{name}").try_into().ok());
-        self.private
-            .iter()
-            .chain(&self.personal)
-            .cloned()
-            .chain(secrets)
-            .collect()
+        self.private.iter().cloned().chain(secrets).collect()
     }
 
     /// Tells the source which destinations have `kind = "app"`.

@@ -341,6 +341,7 @@ pub(super) fn prepare_for(
     }
 
     event.private = source.private_values(&body);
+    event.taken_body = Some(body.clone());
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
 
     // A temporary failure, such as a filter's timeout, is always the last plan.

@@ -8,7 +8,7 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::retry::{WAIT_FOR_ROW, pause_before_next_check};
 use sekali_sources::outbox::{Answer, Destination};
 
-use super::outgoing::redacted_error;
+use super::outgoing::{loggable, redacted_error};
 use super::{DestinationState, Relay, SendResult};
 use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
 
@@ -65,6 +65,7 @@ impl Relay {
             ..unattempted(message)
         };
 
+        let error = update.message.as_deref().filter(|_| failure.is_some());
         let since_received_ms = self.clock.now_ms().saturating_sub(message.received_at_ms);
         self.claims.observer.handed_on(DeliveryAttempt {
             destination: &state.destination.id,
@@ -76,7 +77,7 @@ impl Relay {
             attempt: message.attempt,
             status,
             reason: update.reason,
-            message: update.message.as_deref(),
+            message: error.map(|error| loggable(error, message)).as_deref(),
             seconds: result.took.as_secs_f64(),
             since_received_seconds: since_received_ms.max(0) as f64 / 1000.0,
             traceparent: message.traceparent.as_deref(),

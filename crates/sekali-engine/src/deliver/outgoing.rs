@@ -5,7 +5,7 @@ use http::header::CONTENT_TYPE;
 use sekali_model::error::{Failure, storable};
 use sekali_model::headers;
 use sekali_model::observer::Observer;
-use sekali_model::private::Private;
+use sekali_model::private::{Private, without_texts_of};
 use sekali_model::reason::Reason;
 use sekali_sources::Sources;
 use sekali_sources::app::{AppAnswer, AppEvent};
@@ -30,6 +30,13 @@ pub(super) fn redacted_error(
         _ => Private::default(),
     };
     storable(&private.left_out_of(&failure.message))
+}
+
+/// Returns a message's error as the log may have it, without the texts of its body.
+pub(super) fn loggable(error: &str, message: &LeasedMessage) -> String {
+    let ids = [&message.event_id, &message.entity_id, &message.event_type];
+    let body = message.body.as_deref().unwrap_or_default();
+    without_texts_of(error, &[body], &ids.map(String::as_str))
 }
 
 /// Sends a message. Also returns what an application's handlers did, if they accepted it.

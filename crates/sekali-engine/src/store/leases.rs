@@ -458,6 +458,7 @@ fn decode_event(
         headers: headers.unwrap_or_default(),
         context: row.get("context")?,
         private: Private::default(),
+        taken_body: None,
         stored_answer: response.as_deref().and_then(StoredAnswer::from_bytes),
         early_refusal: response.as_deref().and_then(StoredAnswer::from_early_bytes),
         has_damaged_answer: response.as_deref().is_some_and(answers::is_damaged),

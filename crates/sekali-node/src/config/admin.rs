@@ -16,8 +16,7 @@ pub(crate) struct AdminConfig {
     pub(super) listen: OrVariable<ListenAddress>,
     /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,
-    /// The paths of the body values to hide. `*` matches any name or index.
-    /// Without it, each source hides the fields that its preset knows to be personal.
+    /// The paths of the body values to hide from operators too. `*` matches any name or index.
     pub(crate) private: Option<Vec<Pointer>>,
 }
 
@@ -77,7 +76,7 @@ impl Config {
         self.written_private().unwrap_or_default()
     }
 
-    /// Returns `None` if the file has no such list, so that the presets decide.
+    /// Returns `None` if the file has no such list, so that the presets decide about `hide_private`.
     pub(super) fn written_private(&self) -> Option<&[Pointer]> {
         self.admin.as_ref()?.private.as_deref()
     }

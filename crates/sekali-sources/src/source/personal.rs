@@ -1,17 +1,15 @@
-//! Hides the fields that a preset knows to be personal, if the user has listed no private paths.
-//!
-//! A user's list hides a whole body that it cannot parse. This default hides only what it finds, so
-//! that errors stay readable for a user who has asked for nothing.
+//! Hides the fields that a preset knows to be personal from a destination with `hide_private`, if
+//! the user has listed no private paths.
 
 use std::borrow::Cow;
 
-use sekali_model::private::{Private, hide, without_secrets_if_present};
-use sekali_verify::{Json, Pointer};
+use sekali_model::private::{hide, without_secrets_if_present};
+use sekali_verify::Json;
 
 use super::{Source, Sources};
 
 impl Source {
-    /// Keeps the preset's personal fields out of errors, the log, the console and the API.
+    /// Makes [`Sources::hide_personal`] hide the preset's personal fields.
     #[must_use]
     pub fn hiding_personal(self) -> Self {
         let paths = self
@@ -20,19 +18,6 @@ impl Source {
             .unwrap_or_default();
         let personal = paths.iter().filter_map(|path| path.parse().ok()).collect();
         Self { personal, ..self }
-    }
-
-    /// Returns the paths of the personal fields.
-    pub fn personal_paths(&self) -> &[Pointer] {
-        &self.personal
-    }
-
-    pub(super) fn personal_values(&self, body: &[u8]) -> Private {
-        if Json::parse(body).is_ok() {
-            Private::of(body, &self.personal)
-        } else {
-            Private::default().with_secrets(body, &self.personal_form_fields())
-        }
     }
 
     /// Lists the fields of a form that the paths mean, such as `From` for `/From`.

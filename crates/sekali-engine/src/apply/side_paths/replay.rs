@@ -300,7 +300,7 @@ impl Worker {
                         event = "replay.event_skipped",
                         replay = replay.id,
                         event_id = event.position.event_id,
-                        error,
+                        error = event.loggable(&error),
                         "replay skipped an event because its payload filter failed or its stored data is damaged"
                     );
                     *skipped += 1;

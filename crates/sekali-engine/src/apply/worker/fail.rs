@@ -272,10 +272,11 @@ impl Worker {
                 reason,
                 answer: None,
             });
+            let message = failed.update.message.as_deref();
             self.claims.observer.settled(Settled {
                 status,
                 reason,
-                message: failed.update.message.as_deref(),
+                message: message.map(|error| event.loggable(error)).as_deref(),
                 seconds: took.as_secs_f64(),
                 ..settled(event)
             });

@@ -19,6 +19,7 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason};
+use sekali_sources::app::read_summary;
 use sekali_sources::{Effect, EffectPlan};
 
 use super::fail::FailingEvent;
@@ -542,10 +543,13 @@ impl Worker {
                 .position
                 .occurred_at
                 .map(|time_ns| self.clock.now_ms().saturating_sub(time_ns / 1_000_000));
+            // Which handlers ran is no error, and is too frequent to compare with the body.
+            let error = outcome.update.message.as_deref();
+            let error = error.filter(|message| read_summary(message).is_none());
             self.claims.observer.settled(Settled {
                 status: outcome.update.status,
                 reason: outcome.update.reason,
-                message: outcome.update.message.as_deref(),
+                message: error.map(|error| event.loggable(error)).as_deref(),
                 since_occurred_seconds: since_occurred_ms.map(|ms| ms as f64 / 1000.0),
                 has_version_conflict: outcome.has_version_conflict,
                 is_version_regressed: outcome.is_version_regressed,

@@ -276,8 +276,9 @@ impl<'e> MessageBuffer<'e> {
     /// Describes each message that could not be built, for the log.
     pub(crate) fn problems(&self) -> Vec<String> {
         let describe = |(message, _): &(PendingMessage<'_>, _)| {
-            let problem = message.planned.problem.as_ref()?;
-            let event_id = &message.matched.event.position.event_id;
+            let event = &message.matched.event;
+            let problem = event.loggable(message.planned.problem.as_ref()?);
+            let event_id = &event.position.event_id;
             Some(format!(
                 "{} of event {event_id}: {problem}",
                 message.effect.name()
