@@ -18,6 +18,9 @@ use serde::de::DeserializeOwned;
 use crate::idempotency::{FindRequest, IdempotentChange, RequestKey};
 use crate::{AuditEntry, Person};
 
+/// What follows a name in the audit log if a command has acted, and not a token.
+pub const COMMAND_LINE: &str = "(command line)";
+
 /// The user behind an action, and their reason for it.
 #[derive(Clone, Debug)]
 pub struct Actor {
@@ -47,6 +50,7 @@ impl Actor {
             token_id: String::new(),
             name: login.to_owned(),
             role: Role::Operator,
+            reads_bodies: true,
         };
         Self {
             is_command_line: true,
@@ -123,7 +127,7 @@ impl Actor {
         let mut person = self.person.clone();
         if self.is_command_line {
             // MySQL's column holds 255 characters.
-            person.name = format!("{:.200} (command line)", person.name);
+            person.name = format!("{:.200} {COMMAND_LINE}", person.name);
         }
         AuditEntry {
             person,

@@ -31,6 +31,8 @@ pub struct Person {
     pub name: String,
     /// The token's role.
     pub role: Role,
+    /// Whether the user may see bodies, and what is read from them. An operator always may.
+    pub reads_bodies: bool,
 }
 
 /// A token, without its secret.
@@ -43,13 +45,16 @@ pub struct TokenRow {
     pub name: String,
     /// The role that it grants.
     pub role: String,
+    /// Whether it was created with `--bodies`.
+    pub reads_bodies: bool,
     /// When it was created, in milliseconds UTC.
     pub created_at: i64,
     /// When it expires, in milliseconds UTC. If not set, it is valid until revoked.
     pub ends_at: Option<i64>,
 }
 
-/// Stores a new token.
+/// Stores a new token. Fails if a valid token has its name, which the audit log could then not tell
+/// apart.
 #[derive(Clone, Debug)]
 pub struct AddToken {
     /// The token's id.
@@ -58,13 +63,16 @@ pub struct AddToken {
     pub name: String,
     /// The role that it grants.
     pub role: Role,
+    /// Whether it may read bodies although its role may not.
+    pub reads_bodies: bool,
     /// The hash of its secret.
     pub secret_hash: SecretHash,
     /// Its lifetime, or `None` if it never expires.
     pub good_for: Option<Duration>,
 }
 
-const ADD_TOKEN: &str = "insert into webhook_tokens (id, name, role, secret_hash, created_at, ends_at) values (?, ?, ?, ?, ?, ?)";
+const ADD_TOKEN: &str = "insert into webhook_tokens (id, name, role, reads_bodies, secret_hash, created_at, ends_at) \
+    values (?, ?, ?, ?, ?, ?, ?)";
 
 impl Transaction for AddToken {
     type Output = ();
@@ -72,10 +80,22 @@ impl Transaction for AddToken {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let is_namesake = |token: &TokenRow| {
+            token.name == self.name && token.ends_at.is_none_or(|at_ms| at_ms > now_ms)
+        };
+        if let Some(other) = ListTokens.run(conn).await?.into_iter().find(is_namesake) {
+            let problem = format!(
+                "there is already a token called {}; choose another name, or run `sekali token revoke {}`",
+                other.name, other.id
+            );
+            return Err(Error::Conflict { problem });
+        }
+
         let values = [
             Value::Text(&self.id),
             Value::Text(&self.name),
             Value::Text(self.role.code()),
+            i64::from(self.reads_bodies).into(),
             Value::Bytes(&self.secret_hash),
             now_ms.into(),
             self.good_for.map(|span| after(now_ms, span)).into(),
@@ -96,9 +116,9 @@ impl Transaction for ListTokens {
     const STEP: &'static str = "list tokens";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<TokenRow>> {
-        const TOKENS: &str = "select id, name, role, created_at, ends_at from webhook_tokens order by created_at, id";
+        const TOKENS: &str = "select id, name, role, reads_bodies, created_at, ends_at from webhook_tokens order by created_at, id";
         let tokens = conn.query(TOKENS, &[], |row| {
-            Ok(from_row!(row => TokenRow { id, name, role, created_at, ends_at }))
+            Ok(from_row!(row => TokenRow { id, name, role, reads_bodies, created_at, ends_at }))
         });
         tokens.await.step(Self::STEP)
     }
@@ -146,9 +166,9 @@ pub struct FindPerson(
     pub Credential,
 );
 
-const BY_TOKEN: &str = "select id, name, role from webhook_tokens where secret_hash = ? and (ends_at is null or ends_at > ?)";
+const BY_TOKEN: &str = "select id, name, role, reads_bodies from webhook_tokens where secret_hash = ? and (ends_at is null or ends_at > ?)";
 
-const BY_SESSION: &str = "select t.id, t.name, t.role from webhook_sessions s join webhook_tokens t on t.id = s.token_id \
+const BY_SESSION: &str = "select t.id, t.name, t.role, t.reads_bodies from webhook_sessions s join webhook_tokens t on t.id = s.token_id \
     where s.secret_hash = ? and (t.ends_at is null or t.ends_at > ?) and s.ends_at > ?";
 
 impl Transaction for FindPerson {
@@ -176,10 +196,12 @@ fn person(row: &NamedRow<'_>) -> Result<Option<Person>, DbError> {
     let token_id = row.get("id")?;
     let name = row.get("name")?;
     let role = Role::from_code(&row.get::<String>("role")?);
+    let reads_bodies: bool = row.get("reads_bodies")?;
     Ok(role.map(|role| Person {
         token_id,
         name,
         role,
+        reads_bodies: reads_bodies || role == Role::Operator,
     }))
 }
 

@@ -26,6 +26,7 @@ pub fn new_token(
         id,
         name: name.to_owned(),
         role,
+        reads_bodies: false,
         secret_hash,
         good_for,
     };

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
+use sekali_access::Person;
 use sekali_access::actor::Actor;
 use sekali_access::idempotency::{Finished, IdempotentChange, RequestKey};
 use sekali_db::error::Error;
@@ -12,7 +13,6 @@ use sekali_repair::{actions, refusals};
 use sekali_sources::Source;
 use sekali_sources::outbox::Destination;
 use sekali_status::display::body::{pretty, without_private};
-use sekali_status::display::redact::redact_history;
 use sekali_status::reports::{
     ColumnChange, EntityHistory, EventHistory, EventRow, ReplayPreview, ShowEvent,
 };
@@ -20,6 +20,7 @@ use sekali_status::test_delivery::TestDelivery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::auth::expect_content;
 use super::problem::Problem;
 use super::state::ConsoleState;
 
@@ -83,6 +84,7 @@ impl ConsoleState {
     /// Reads an event's history. `id` is the event id, or `#` and the sequence number.
     pub(super) async fn event_history(
         &self,
+        person: &Person,
         id: &str,
         source: Option<&str>,
     ) -> Result<EventHistory, Problem> {
@@ -91,24 +93,32 @@ impl ConsoleState {
             source: source.map(str::to_owned),
         };
         let mut history = self.store.read(show).await?;
-        redact_history(&mut history, &self.store, &self.settings.private).await?;
+        let audience = self.audience(person);
+        audience.redact_history(&mut history, &self.store).await?;
         Ok(history)
     }
 
     /// Formats a body for display, with the source's secret and the private values hidden.
     pub(super) fn shown_body(&self, source: &str, body: &[u8]) -> String {
         pretty(
-            &self.sources.hide_personal(source, body),
+            &self.sources.hide_secret(source, body),
             &self.settings.private,
         )
     }
 
-    /// Records in the audit log that a user viewed an event's body.
+    /// Returns a body without the source's secret and the private values.
+    pub(super) fn redacted_body(&self, source: &str, body: &[u8]) -> Vec<u8> {
+        let body = self.sources.hide_secret(source, body);
+        without_private(&body, &self.settings.private).into_owned()
+    }
+
+    /// Fails unless a user may view an event's bodies, and records the view in the audit log.
     pub(super) async fn audit_body_view(
         &self,
         actor: &Actor,
         history: &EventHistory,
     ) -> Result<(), Problem> {
+        expect_content(&actor.person)?;
         let event = &history.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
         Ok(actor.record(&self.store, "event.look", &subject).await?)
@@ -132,6 +142,7 @@ impl ConsoleState {
         actor: &Actor,
         entity: &EntityHistory,
     ) -> Result<Vec<ColumnChange>, Problem> {
+        expect_content(&actor.person)?;
         let source = self.expect_source(&entity.source)?;
 
         let subject = format!(
@@ -141,13 +152,7 @@ impl ConsoleState {
         actor.record(&self.store, "entity.look", &subject).await?;
 
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
-        let redact = |body: &[u8]| {
-            without_private(
-                &self.sources.hide_personal(&source.id, body),
-                &self.settings.private,
-            )
-            .into_owned()
-        };
+        let redact = |body: &[u8]| self.redacted_body(&source.id, body);
         Ok(sekali_status::reports::changes(&self.store, source, seqs, redact).await?)
     }
 

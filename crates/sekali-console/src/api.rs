@@ -13,6 +13,7 @@ use axum::Router;
 use schemars::JsonSchema;
 use sekali_access::{AuditRow, ListAudit};
 use sekali_engine::store::{ReplayRow, ReplayScope};
+use sekali_model::private::HIDDEN;
 use sekali_repair::actions;
 use sekali_status::health::{Health, Verdict};
 use sekali_status::nodes::Node;
@@ -146,7 +147,9 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
 struct NoInput {}
 
 async fn status(call: ApiCall<NoInput>) -> ApiResult<Verdict> {
-    let health = Health::read_all(&call.console.store, &call.console.settings.health).await?;
+    let mut health = Health::read_all(&call.console.store, &call.console.settings.health).await?;
+    let audience = call.console.audience(&call.actor.person);
+    audience.redact_health(&mut health);
     Ok(health.verdict())
 }
 
@@ -269,6 +272,12 @@ async fn replays(call: ApiCall<ReplaysQuery>) -> ApiResult<Page<Vec<ReplayRow>>>
     let mut found = call.console.store.read(list).await?;
     for replay in &mut found {
         fill_outcome(&call.console.store, replay).await?;
+        // A filter may compare a field with a customer's value.
+        if let Some(filter) = &mut replay.payload_filter
+            && !call.actor.person.reads_bodies
+        {
+            HIDDEN.clone_into(filter);
+        }
     }
     Ok(Page::first(found, limit, |last| {
         vec![("cursor", format!("{}.{}", last.started_at, last.id))]

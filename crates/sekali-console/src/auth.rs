@@ -7,6 +7,7 @@ use sekali_access::actor::Actor;
 use sekali_access::tokens::{new_secret, secret_hash};
 use sekali_access::{CloseSession, Credential, FindPerson, OpenSession, Person};
 use sekali_model::reason::Role;
+use sekali_status::display::redact::Audience;
 use sha2::{Digest as _, Sha256};
 
 use super::problem::Problem;
@@ -57,7 +58,24 @@ impl Visitor {
     }
 }
 
+/// Fails unless a user may see bodies, and what is read from them.
+pub(super) fn expect_content(person: &Person) -> Result<(), Problem> {
+    if person.reads_bodies {
+        Ok(())
+    } else {
+        Err(Problem::content_not_allowed())
+    }
+}
+
 impl ConsoleState {
+    /// Returns what a user may see.
+    pub(super) fn audience(&self, person: &Person) -> Audience {
+        Audience {
+            private: self.settings.private.clone(),
+            sees_content: person.reads_bodies,
+        }
+    }
+
     /// Authenticates a request by its bearer token.
     pub(super) async fn caller(&self, headers: &HeaderMap) -> Result<Person, Problem> {
         let token = headers

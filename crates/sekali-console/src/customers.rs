@@ -2,9 +2,10 @@
 //! They read bodies, so they are recorded in the audit log.
 
 use schemars::JsonSchema;
+use sekali_access::Person;
 use sekali_access::actor::Actor;
 use sekali_model::event::CustomerKey;
-use sekali_status::customers::{Matches, Timeline, TimelineRequest, Viewer};
+use sekali_status::customers::{CustomerReader, Matches, Timeline, TimelineRequest};
 use serde::Deserialize;
 
 use super::problem::Problem;
@@ -17,8 +18,7 @@ const MAX_TEXT_CHARS: usize = 255;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CustomerSearch {
-    /// A customer's whole id, or an email address in any letter case.
-    /// Private values are not searched.
+    /// A customer's whole id, or a whole email address in any letter case.
     pub(super) q: String,
     /// Continues the look into bodies. Pass `looked_back.seq` of the previous answer.
     pub(super) look_from: Option<i64>,
@@ -45,11 +45,11 @@ pub(super) struct CustomerQuery {
 }
 
 impl ConsoleState {
-    /// Returns a reader of customers that hides the private values.
-    pub(super) fn viewer(&self) -> Viewer {
-        Viewer {
+    /// Returns a reader of customers for a user.
+    pub(super) fn customer_reader(&self, person: &Person) -> CustomerReader {
+        CustomerReader {
             sources: self.sources.clone(),
-            private: self.settings.private.clone(),
+            audience: self.audience(person),
         }
     }
 
@@ -66,14 +66,14 @@ impl ConsoleState {
             )));
         }
 
-        if Matches::is_address(text) {
+        if Matches::address_in(text).is_some() {
             actor
                 .record(&self.store, "customers.search", "an email address")
                 .await?;
         }
 
         let matches = self
-            .viewer()
+            .customer_reader(&actor.person)
             .search(&self.store, text, search.look_from)
             .await?;
         for timeline in &matches.customers {
@@ -106,7 +106,10 @@ impl ConsoleState {
                 .map_err(|_| Problem::invalid("found: must be numbers, separated by commas"))?,
         };
 
-        let timeline = self.viewer().timeline(&self.store, request).await?;
+        let timeline = self
+            .customer_reader(&actor.person)
+            .timeline(&self.store, request)
+            .await?;
         self.audit_look(actor, &timeline).await?;
         Ok(timeline)
     }

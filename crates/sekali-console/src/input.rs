@@ -130,7 +130,7 @@ pub(super) struct EventQuery {
     /// Only events received before this time.
     pub(super) until: Option<String>,
     /// Only events whose body contains this text, ignoring case. Private values never match.
-    /// Each page searches up to 1000 events, newest first.
+    /// Each page searches up to 1000 events, newest first. It needs a token that may read bodies.
     #[schemars(length(max = 200))]
     pub(super) text: Option<String>,
     /// Only events below this number. Use it to get the next page.

@@ -59,6 +59,11 @@ impl Problem {
         Self::new(StatusCode::FORBIDDEN, "role_insufficient", detail)
     }
 
+    pub(super) fn content_not_allowed() -> Self {
+        let detail = "bodies and their values need an operator's token, or one that was created with --bodies";
+        Self::new(StatusCode::FORBIDDEN, "role_insufficient", detail)
+    }
+
     pub(super) fn too_many_guesses() -> Self {
         let detail = "too many failed logins; try again in a moment";
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_guesses", detail)

@@ -12,7 +12,6 @@ use sekali_engine::store::{
 use sekali_model::event::EntityKey;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretRef, Source};
-use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{
     AnswerLatency, ColumnChange, Completeness, CountStatuses, EntityHistory, ListEntities,
     QueueDepth, ReadDepth, ReadLatency, ShowEntity, read_completeness,
@@ -196,7 +195,7 @@ pub(super) struct EntityQuery {
     /// The tenant, if the source maps one.
     #[serde(default)]
     pub(super) scope: String,
-    /// Whether to include each event's changes.
+    /// Whether to include each event's changes. It needs a token that may read bodies.
     /// Private values stay hidden, and the access is recorded in the audit log.
     #[serde(default)]
     pub(super) changes: bool,
@@ -223,7 +222,10 @@ impl ConsoleState {
             },
         };
         let mut history = self.store.read(show).await?;
-        redact_rows(&mut history.events, &self.store, &self.settings.private).await?;
+        let audience = self.audience(&actor.person);
+        audience
+            .redact_rows(&mut history.events, &self.store)
+            .await?;
         let changes = if one.changes {
             Some(self.changes(actor, &history).await?)
         } else {

@@ -92,7 +92,10 @@ impl ConsoleState {
                 return Ok(RetryReceipt::new(None, self.store.read(ReadClock).await?));
             };
 
-            let sample = self.event_history(&format!("#{first}"), None).await?.event;
+            let sample = self
+                .event_history(&actor.person, &format!("#{first}"), None)
+                .await?
+                .event;
             let source = sample.source;
             let reason = sample.reason.unwrap_or(sample.result.summary);
             let subject = format!(

@@ -5,9 +5,9 @@
 //! it cannot be used to guess private values.
 
 use sekali_access::actor::Actor;
-use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{EventPage, EventWithBody, ReadEvents};
 
+use super::auth::expect_content;
 use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::ConsoleState;
@@ -25,13 +25,14 @@ impl ConsoleState {
         actor: &Actor,
         query: &EventQuery,
     ) -> Result<EventPage, Problem> {
-        let private = &self.settings.private;
+        let audience = self.audience(&actor.person);
         let Some(text) = &query.text else {
             let mut page = self.store.read(query.page()?).await?;
-            redact_rows(&mut page.events, &self.store, private).await?;
+            audience.redact_rows(&mut page.events, &self.store).await?;
             return Ok(page);
         };
 
+        expect_content(&actor.person)?;
         let mut find = query.page()?;
         if text.len() > MAX_TEXT_BYTES {
             return Err(Problem::invalid(format!(
@@ -87,7 +88,7 @@ impl ConsoleState {
             find.list.before_seq = found.next;
         }
 
-        redact_rows(&mut found.events, &self.store, private).await?;
+        audience.redact_rows(&mut found.events, &self.store).await?;
         Ok(found)
     }
 }

@@ -65,6 +65,7 @@ impl Transaction for Erase {
 
         for sql in [
             "delete from webhook_payloads where seq = ?",
+            "delete from webhook_addresses where seq = ?",
             // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
             "update webhook_attempts set message = null where inbox_seq = ? and attempt > 0",
             "update webhook_variants set body = null, headers = '{}' where inbox_seq = ?",

@@ -47,7 +47,7 @@ const GROUPS: [TableGroup; 4] = [
         typical_bytes: 760.0,
     },
     TableGroup {
-        tables: &["webhook_payloads", "webhook_variants"],
+        tables: &["webhook_payloads", "webhook_variants", "webhook_addresses"],
         period_ms: |retention| retention.payloads_ms,
         has_imported_keys: false,
         typical_bytes: 1200.0,

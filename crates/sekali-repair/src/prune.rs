@@ -10,6 +10,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_status::watch::addresses::FORGET_ADDRESSES;
 
 /// Retention periods in milliseconds. `None` means forever.
 #[derive(Clone, Copy, Debug)]
@@ -232,6 +233,7 @@ impl Transaction for Prune {
             .await?;
         next.payloads = end;
         pruned.payloads = delete(conn, &DELETE_PAYLOAD, &expired).await?;
+        delete(conn, &FORGET_ADDRESSES, &expired).await?;
         pruned.variants = delete(conn, &DELETE_VARIANTS, &expired).await?;
 
         // A key can only be deleted once its payload and its messages are gone.

@@ -22,9 +22,9 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::event::CustomerKey;
 use sekali_sources::{Payment, PaymentReader, Source, Sources};
-use sekali_verify::Pointer;
 
 use crate::display::body::without_private;
+use crate::display::redact::Audience;
 use crate::reports::EventHistory;
 
 pub mod bodies;
@@ -38,16 +38,16 @@ pub use timeline::{CustomerEvent, Timeline, TimelineRequest};
 
 use bodies::ReadBodies;
 
-/// Reads customers for a user who may not see private values.
+/// Reads customers for one user.
 #[derive(Clone, Debug)]
-pub struct Viewer {
+pub struct CustomerReader {
     /// The configured sources.
     pub sources: Sources,
-    /// The paths of the body values to hide.
-    pub private: Vec<Pointer>,
+    /// What the user may see.
+    pub audience: Audience,
 }
 
-impl Viewer {
+impl CustomerReader {
     /// Returns the customer of an event.
     /// Returns `None` if it has no customer, or if the id is a private value.
     pub async fn customer_of(&self, store: &Store, seq: i64) -> Result<Option<CustomerKey>> {
@@ -78,21 +78,16 @@ impl Viewer {
 
     /// Returns a body without its secrets and private values.
     fn shown_body(&self, source: &str, body: &[u8]) -> Bytes {
-        self.searched_body(source, &self.sources.hide_personal(source, body))
-    }
-
-    /// Like [`Self::shown_body`], but keeps the preset's personal fields. A search for a complete
-    /// email address may match them, because that tells its user no address.
-    fn searched_body(&self, source: &str, body: &[u8]) -> Bytes {
         let body = self.sources.hide_secret(source, body);
-        without_private(&body, &self.private).into_owned().into()
+        let body = without_private(&body, &self.audience.private);
+        body.into_owned().into()
     }
 
-    /// Returns whether the viewer may see an event's customer id, because the id is still there
+    /// Returns whether the user may see an event's customer id, because the id is still there
     /// after private values are hidden. If the body is gone, the source's configuration alone
     /// decides.
     fn may_see_id(&self, source: &Source, id: &str, headers: &str, shown_body: &Bytes) -> bool {
-        !source.may_hide_customers(&self.private)
+        !source.may_hide_customers(&self.audience.private)
             || source
                 .mapping
                 .stored_customer_id(headers, shown_body)

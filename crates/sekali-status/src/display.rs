@@ -3,5 +3,6 @@
 
 pub mod affected_rows;
 pub mod body;
+pub mod differences;
 pub mod format;
 pub mod redact;

@@ -116,6 +116,23 @@ impl MatchMode {
     }
 }
 
+/// Returns the email addresses in some content, in lower case. [`is_whole`] holds for each of them.
+pub fn addresses_in(content: &[u8]) -> BTreeSet<String> {
+    let mut addresses = BTreeSet::new();
+    for reading in readings(content) {
+        let words = reading.match_indices('@');
+        let words = words.map(|(at, _)| &reading[word_around(&reading, &(at..at + 1))]);
+        addresses.extend(words.filter(|word| is_address(word)).map(str::to_lowercase));
+    }
+    addresses
+}
+
+fn is_address(word: &str) -> bool {
+    word.split_once('@').is_some_and(|(name, domain)| {
+        !name.is_empty() && domain.contains('.') && !domain.contains('@')
+    })
+}
+
 /// Returns whether a hit is a whole address, id or word, or the whole domain of an address.
 pub fn is_whole(content: &str, hit: &Range<usize>) -> bool {
     let word = word_around(content, hit);

@@ -1,5 +1,7 @@
 //! The API endpoints that list, show and retry events, and accept or dismiss their variants.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use sekali_engine::store::ReplayScope;
 use sekali_repair::bulk::{is_unusable, overtaken_note};
@@ -10,7 +12,6 @@ use super::endpoint::{ApiBuilder, ApiCall, ApiResult, Changed};
 use super::output::{BareList, Page};
 use crate::input::EventQuery;
 use crate::problem::Problem;
-use crate::state::ConsoleState;
 
 /// Registers the event endpoints.
 pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
@@ -91,8 +92,8 @@ struct EventLookup {
     id: String,
     /// The source, if the id is ambiguous.
     source: Option<String>,
-    /// Whether to include the body. Private values stay hidden, and the access is recorded in the
-    /// audit log.
+    /// Whether to include the body. It needs a token that may read bodies. Private values stay
+    /// hidden, and the access is recorded in the audit log.
     #[serde(default)]
     body: bool,
 }
@@ -105,6 +106,10 @@ struct EventDetails {
     history: EventHistory,
     /// The body, if it was requested and is still stored.
     body: Option<String>,
+    /// The bodies of its variants by their ids, if the body was requested. Absent if none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, String>")]
+    variant_bodies: BTreeMap<i64, String>,
 }
 
 async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
@@ -114,18 +119,20 @@ async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
         input,
     } = call;
     let history = console
-        .event_history(&input.id, input.source.as_deref())
+        .event_history(&actor.person, &input.id, input.source.as_deref())
         .await?;
-    let mut shown = None;
+    let (mut body, mut variant_bodies) = (None, BTreeMap::new());
     if input.body {
         console.audit_body_view(&actor, &history).await?;
-        shown = history
-            .checked_body()?
-            .map(|body| console.shown_body(&history.event.source, body));
+        let shown = |body| console.shown_body(&history.event.source, body);
+        body = history.checked_body()?.map(shown);
+        let variants = history.variants.iter();
+        variant_bodies.extend(variants.filter_map(|one| Some((one.id, shown(one.body.as_ref()?)))));
     }
     Ok(EventDetails {
         history,
-        body: shown,
+        body,
+        variant_bodies,
     })
 }
 
@@ -187,7 +194,7 @@ async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
     let console = call.console;
     let input = call.input;
     let history = console
-        .event_history(&input.id, input.source.as_deref())
+        .event_history(&call.actor.person, &input.id, input.source.as_deref())
         .await?;
     let actor = call.actor.with_reason(input.why);
     let event = &history.event;
@@ -217,7 +224,10 @@ struct DismissOne {
 
 async fn dismiss_event(call: ApiCall<DismissOne>) -> ApiResult<Changed> {
     let DismissOne { id, source, why } = call.input;
-    let history = call.console.event_history(&id, source.as_deref()).await?;
+    let history = call
+        .console
+        .event_history(&call.actor.person, &id, source.as_deref())
+        .await?;
     call.console
         .dismiss_event(&call.actor.with_reason(Some(why)), history.event.seq)
         .await?;
@@ -242,23 +252,27 @@ struct VariantAction {
     why: Option<String>,
 }
 
-impl VariantAction {
-    async fn event_history(&self, console: &ConsoleState) -> ApiResult<(EventHistory, i64)> {
-        let number = self
-            .variant
+impl ApiCall<VariantAction> {
+    /// Returns the history of the event, and the number of the variant.
+    async fn variant(&self) -> ApiResult<(EventHistory, i64)> {
+        let VariantAction {
+            id,
+            variant,
+            source,
+            ..
+        } = &self.input;
+        let number = variant
             .parse()
-            .map_err(|_| Problem::not_found("variant", &self.variant))?;
-        Ok((
-            console
-                .event_history(&self.id, self.source.as_deref())
-                .await?,
-            number,
-        ))
+            .map_err(|_| Problem::not_found("variant", variant))?;
+        let history = self
+            .console
+            .event_history(&self.actor.person, id, source.as_deref());
+        Ok((history.await?, number))
     }
 }
 
 async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
-    let (history, variant) = call.input.event_history(&call.console).await?;
+    let (history, variant) = call.variant().await?;
     let actor = call.actor.with_reason(call.input.why);
     let effects = call.input.effects;
     call.console
@@ -268,7 +282,7 @@ async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
 }
 
 async fn dismiss(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
-    let (history, variant) = call.input.event_history(&call.console).await?;
+    let (history, variant) = call.variant().await?;
     let actor = call.actor.with_reason(call.input.why);
     call.console.dismiss(&actor, &history, variant).await?;
     Ok(Changed { count: 1 })

@@ -33,6 +33,11 @@ pub(super) fn button(visitor: &Visitor, action: &str, text: &str) -> Markup {
     }
 }
 
+/// Says who may see what a viewer does not.
+pub(super) fn no_content(what: &str) -> Markup {
+    html! { p.about { (what) " need an operator, or a token that was created with " code { "--bodies" } "." } }
+}
+
 /// Renders a table, with a placeholder row if it is empty.
 pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Markup {
     html! {

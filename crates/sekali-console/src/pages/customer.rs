@@ -69,11 +69,12 @@ async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visi
 /// Renders the customers that a search has found, each with the newest events.
 pub(super) async fn matches(
     console: &ConsoleState,
+    visitor: &Visitor,
     wanted: &str,
     matches: &Matches,
 ) -> Result<Markup, Problem> {
-    let is_address = Matches::is_address(wanted);
-    let others = event_rows(console, &matches.other_events).await?;
+    let is_address = Matches::address_in(wanted).is_some();
+    let others = event_rows(console, visitor, &matches.other_events).await?;
     Ok(html! {
         @for timeline in &matches.customers {
             h2 { "Customer " a.id href=(page(timeline, &[])) { (timeline.customer_id) } " " span.about { (owner(timeline)) } }
@@ -85,15 +86,9 @@ pub(super) async fn matches(
         @if matches.has_more { p { "These are the first customers and events that match." } }
         @if let Some(stop) = matches.looked_back {
             @let further = url("/search", [("q", wanted), ("look_from", &stop.seq.to_string())]);
-            (look_further(if is_address { "An address is looked for in bodies." } else { UNREAD }, stop, &further))
+            (look_further(if is_address { "The newest events are not indexed yet, so their bodies were read." } else { UNREAD }, stop, &further))
         }
         (damaged(&matches.damaged))
-        @if is_address && !console.settings.private.is_empty() {
-            p.about {
-                "An address in a private field is not found here. Search for the customer's id, which "
-                code { "sekali entities search" } " gives for an address."
-            }
-        }
     })
 }
 

@@ -9,7 +9,6 @@ use maud::{Markup, html};
 use sekali_engine::store::PausedRow;
 use sekali_model::reason::Status;
 use sekali_model::text::{duration, or_dash, url_encode};
-use sekali_status::display::redact::redact_errors;
 use sekali_status::handlers::ApplicationId;
 use sekali_status::health::{Health, unreachable_since};
 use sekali_status::reports::{
@@ -55,12 +54,18 @@ struct DestinationSummary<'s> {
 impl<'s> DestinationSummary<'s> {
     async fn read(
         console: &ConsoleState,
+        visitor: &Visitor,
         health: &'s Health,
         id: &'s str,
     ) -> Result<Self, Problem> {
         let mut attempts = console.store.read(ReadDestinationAttempts::new(id)).await?;
         let errors = vec![(attempts.error_event_seq, &mut attempts.error)];
-        redact_errors(errors, &console.store, &console.settings.private).await?;
+        let audience = console.audience(&visitor.person);
+        audience.redact_errors(errors, &console.store).await?;
+        // The cause is in Sekali's own words, so a viewer gets it in place of the error.
+        if let Some(cause) = health.causes.get(id).filter(|_| !audience.sees_content) {
+            attempts.error = Some(cause.to_string());
+        }
         Ok(Self {
             id,
             is_retired: console.expect_destination(id).is_err(),
@@ -169,7 +174,7 @@ pub(super) async fn list(console: &ConsoleState, visitor: &Visitor, health: &Hea
     let mut rows = Vec::new();
     for id in Vec::from_iter(configured.chain(retired)) {
         rows.push(
-            DestinationSummary::read(console, health, id)
+            DestinationSummary::read(console, visitor, health, id)
                 .await?
                 .row(visitor),
         );
@@ -244,7 +249,7 @@ async fn render_destination(
     }
 
     let which: DestinationQuery = read(query(request))?;
-    let summary = DestinationSummary::read(console, health, id).await?;
+    let summary = DestinationSummary::read(console, visitor, health, id).await?;
     let messages = messages::list(console, visitor, id, &summary.depth, &which).await?;
 
     let traffic = &health.facts.traffic;

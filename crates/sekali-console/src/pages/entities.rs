@@ -8,13 +8,13 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::or_dash;
-use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{ChangedEntities, EntityRow, ListGaps, WaitingEntity};
 use serde::Deserialize;
 
 use super::components::{at, at_or_dash, entity_page, filtered, name, status, table, text, url};
 use super::event_rows::{type_and_id, what_happened};
 use super::handler::{PageResult, query, render_page};
+use crate::auth::Visitor;
 use crate::input::read;
 use crate::queries::EntitiesQuery;
 use crate::state::ConsoleState;
@@ -41,13 +41,13 @@ struct EntityFilter {
 }
 
 pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&console, &request, "Entities", async |_| {
-        render_list(&console, &request).await
+    render_page(&console, &request, "Entities", async |visitor| {
+        render_list(&console, &request, visitor).await
     })
     .await
 }
 
-async fn render_list(console: &ConsoleState, request: &Parts) -> PageResult {
+async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
     let fields = query(request);
     let chosen: EntityFilter = read(fields.clone())?;
 
@@ -58,7 +58,7 @@ async fn render_list(console: &ConsoleState, request: &Parts) -> PageResult {
     };
     let recent = match chosen.after_id {
         Some(_) => html! {},
-        None => recently_changed(console, &chosen).await?,
+        None => recently_changed(console, visitor, &chosen).await?,
     };
     let gaps = ListGaps {
         source: chosen.source.clone(),
@@ -86,7 +86,11 @@ async fn render_list(console: &ConsoleState, request: &Parts) -> PageResult {
     })
 }
 
-async fn recently_changed(console: &ConsoleState, chosen: &EntityFilter) -> PageResult {
+async fn recently_changed(
+    console: &ConsoleState,
+    visitor: &Visitor,
+    chosen: &EntityFilter,
+) -> PageResult {
     let has_list_by_id = chosen.source.is_some();
     let changed = ChangedEntities {
         source: chosen.source.clone(),
@@ -99,7 +103,8 @@ async fn recently_changed(console: &ConsoleState, chosen: &EntityFilter) -> Page
         },
     };
     let mut events = console.store.read(changed).await?;
-    redact_rows(&mut events, &console.store, &console.settings.private).await?;
+    let audience = console.audience(&visitor.person);
+    audience.redact_rows(&mut events, &console.store).await?;
 
     let rows = events.iter().map(|event| {
         let page = entity_page(

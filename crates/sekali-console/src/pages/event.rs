@@ -18,8 +18,8 @@ use sekali_status::display::format::signature;
 use sekali_status::reports::{EventHistory, EventRow, ReplayPreview, ResultKind};
 
 use super::components::{
-    at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, url,
-    why,
+    at, at_or_dash, copyable, entity_page, facts, form_key, name, no_content, reason, status,
+    table, text, url, why,
 };
 use super::effect_choice::{chosen_effects, confirm_repeats, effect_fields};
 use super::event_rows::result_badge;
@@ -44,7 +44,9 @@ pub(super) async fn act(
     submit_or_ask(&console, request, async |form| {
         let actor = form.actor();
         let variant = form.get("variant").and_then(|number| number.parse().ok());
-        let history = console.event_history(&format!("#{seq}"), None).await?;
+        let history = console
+            .event_history(&actor.person, &format!("#{seq}"), None)
+            .await?;
         match (act.as_str(), variant) {
             ("redrive", _) => console.redrive_one(&actor, &history.event).await?,
             ("replay", _) => replay(&console, form, &history.event).await?,
@@ -94,21 +96,34 @@ async fn render_event(
     visitor: &Visitor,
     seq: &str,
 ) -> PageResult {
-    let history = console.event_history(&format!("#{seq}"), None).await?;
-    let is_open = query(request).iter().any(|(name, _)| name == "body");
+    let person = &visitor.person;
+    let history = console
+        .event_history(person, &format!("#{seq}"), None)
+        .await?;
+    let is_open = person.reads_bodies && query(request).iter().any(|(name, _)| name == "body");
     if is_open {
         let actor = visitor.actor();
         console.audit_body_view(&actor, &history).await?;
     }
 
     let event = &history.event;
-    let viewer = console.viewer();
+    let reader = console.customer_reader(person);
     let source = console.sources.get(&event.source).map(|source| &**source);
-    let (customer, rows) = tokio::try_join!(
-        viewer.customer_of(&console.store, event.seq),
+    let (customer, mut rows) = tokio::try_join!(
+        reader.customer_of(&console.store, event.seq),
         affected_rows(&console.store, source, &history)
     )?;
-    let payment = viewer.payment_of(&history);
+    let payment = reader.payment_of(&history);
+    if !person.reads_bodies {
+        let customer_id = customer.as_ref().map(|customer| &customer.id);
+        let ids = [Some(&event.event_id), Some(&event.entity_id), customer_id];
+        for key in rows.iter_mut().flat_map(|row| &mut row.target.key) {
+            key.is_private |= key
+                .value
+                .take_if(|value| !ids.contains(&Some(value)))
+                .is_some();
+        }
+    }
 
     // Each refresh of a page that was asked for with its body would add to the audit log.
     let refresh_seconds = (event.result.kind.is_pending() && !is_open).then_some(2);
@@ -123,11 +138,13 @@ async fn render_event(
         div #outcome data-refresh=[refresh_seconds] {
             h1 { @if !event.event_type.is_empty() { (name(&event.event_type)) " " } span.about { (name(&event.event_id)) } }
             div #result { (result_badge(event.result.kind)) div.prose { (event.result.summary) } }
-            @if let Some(error) = &event.result.error { pre tabindex="0" { (error) } }
+            @if let Some(error) = event.result.error.as_ref().filter(|_| person.reads_bodies) { pre tabindex="0" { (error) } }
             @if let Some(RetryForm::Redrive(verb)) = form { div #retry .actions { (redrive_form(visitor, event, verb)) } }
             (rows_table(&rows))
         }
-        section #body .card { (body_section(console, &history, is_open)) }
+        section #body .card {
+            @if person.reads_bodies { (body_section(console, &history, is_open)) } @else { (no_content("Bodies and errors")) }
+        }
         div #variants { (variants::list(console, visitor, &history, is_open)) }
         div #event-history data-refresh=[refresh_seconds] {
             div.columns {

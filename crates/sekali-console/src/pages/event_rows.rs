@@ -1,12 +1,13 @@
 //! Events as table rows, each with its result.
 
 use maud::{Markup, html};
+use sekali_model::private::HIDDEN;
 use sekali_sources::NOTICE_TYPE;
 use sekali_status::display::format::origin_mark;
-use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::{EventResult, EventRow, ReadNotice, ResultKind};
 
 use super::components::{at, entity_page, name};
+use crate::auth::Visitor;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
@@ -52,7 +53,7 @@ pub(super) fn what_happened(result: &EventResult) -> Markup {
     html! {
         div.prose {
             (result.summary)
-            @if let Some(error) = &result.error {
+            @if let Some(error) = result.error.as_ref().filter(|error| *error != HIDDEN) {
                 div.about title=(error) {
                     (error.chars().take(MAX_ERROR_CHARS).collect::<String>())
                     @if error.chars().count() > MAX_ERROR_CHARS { "…" }
@@ -62,13 +63,15 @@ pub(super) fn what_happened(result: &EventResult) -> Markup {
     }
 }
 
-/// Renders events, without the private values in their errors.
+/// Renders events, as far as the visitor may see them.
 pub(super) async fn event_rows<'e>(
     console: &ConsoleState,
+    visitor: &Visitor,
     events: impl IntoIterator<Item = &'e EventRow>,
 ) -> Result<Vec<Vec<Markup>>, Problem> {
     let mut events: Vec<EventRow> = events.into_iter().cloned().collect();
-    redact_rows(&mut events, &console.store, &console.settings.private).await?;
+    let audience = console.audience(&visitor.person);
+    audience.redact_rows(&mut events, &console.store).await?;
 
     // A notice is shown under the type and id that the provider's dashboard has.
     for event in &mut events {

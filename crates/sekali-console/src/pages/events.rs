@@ -49,7 +49,7 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
         read_type_names(&console.store),
         console.events(&actor, &which)
     );
-    let top = html! { h1 { "Events" } (filters::form(console, &which, &types?)) };
+    let top = html! { h1 { "Events" } (filters::form(console, visitor, &which, &types?)) };
     let page = match page {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
             let main = html! { (top) (invalid_filter(&problem.detail)) };
@@ -58,7 +58,7 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
         page => page?,
     };
 
-    let rows = event_rows(console, &page.events).await?;
+    let rows = event_rows(console, visitor, &page.events).await?;
     let page_below = |before: &str| {
         let pairs = fields.iter().map(|(name, value)| (&**name, &**value));
         let kept = pairs.filter(|(name, _)| *name != "before");

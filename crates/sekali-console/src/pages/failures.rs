@@ -11,7 +11,6 @@ use maud::{Markup, html};
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, url_encode};
 use sekali_repair::bulk::overtaken_note;
-use sekali_status::display::redact::redact_errors;
 use sekali_status::health::{FailureCause, Health};
 use sekali_status::reports::results::{REFUSALS_AMONG, ReadResults};
 use sekali_status::reports::{FailedPart, FailureGroup, GroupFailures, ResultKind};
@@ -130,7 +129,7 @@ async fn section(
     groups.retain(|group| which.shows(group));
     let events = match groups.first() {
         None => return Ok(html! {}),
-        Some(group) if which.is_for_one_group() => events(console, group, which).await?,
+        Some(group) if which.is_for_one_group() => events(console, visitor, group, which).await?,
         Some(_) => html! {},
     };
 
@@ -140,7 +139,8 @@ async fn section(
         .iter_mut()
         .map(|group| (group.sample_seq, &mut group.sample))
         .collect();
-    redact_errors(samples, &console.store, &console.settings.private).await?;
+    let audience = console.audience(&visitor.person);
+    audience.redact_errors(samples, &console.store).await?;
 
     Ok(html! {
         div id=(result.code()) .heading {
@@ -231,7 +231,7 @@ fn card(
                 span { strong { (part(group)) ", " a href=(group_page(group, which, "")) { (counted(count, "event")) } " of " (group.source) } ": " (advice(&cause(group, result))) }
                 span.about.nowrap { (chart.small("Failures over time")) (period.words()) }
             }
-            @if let Some(sample) = &group.sample { pre { (sample) } }
+            @if let Some(sample) = group.sample.as_ref().filter(|_| visitor.person.reads_bodies) { pre { (sample) } }
             div.heading {
                 span.about { "Last failed " (at(last_at)) ". " a href={ "/events/" (group.sample_seq) } { "Open the sample" } }
                 @if !is_retired { (form_for_listed(visitor, destination, &retryable)) }
@@ -265,13 +265,18 @@ fn group_page(group: &FailureGroup, which: &FailuresQuery, before: &str) -> Stri
 }
 
 /// Renders a page of a group's events.
-async fn events(console: &ConsoleState, group: &FailureGroup, which: &FailuresQuery) -> PageResult {
+async fn events(
+    console: &ConsoleState,
+    visitor: &Visitor,
+    group: &FailureGroup,
+    which: &FailuresQuery,
+) -> PageResult {
     let before = which.before.unwrap_or(i64::MAX);
     let all = event_seqs(std::slice::from_ref(group));
     let older: Vec<i64> = all.range(..before).rev().copied().collect();
     let seqs = older.iter().copied().take(PAGE_LEN).collect();
     let events = console.store.read(ReadResults(seqs)).await?;
-    let rows = event_rows(console, &events).await?;
+    let rows = event_rows(console, visitor, &events).await?;
     Ok(html! {
         (table("Newest first", &EVENT_HEAD, &rows))
         @if let Some(next) = older.get(PAGE_LEN) {

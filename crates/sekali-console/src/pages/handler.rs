@@ -125,7 +125,8 @@ pub(super) async fn render_with_health(
     let health = Health::read_all(&console.store, &console.settings.health);
     let (health, tabs) = tokio::join!(health, tabs(console, title));
     match health {
-        Ok(health) => {
+        Ok(mut health) => {
+            console.audience(&visitor.person).redact_health(&mut health);
             let main = render(&visitor, &health).await;
             respond(&visitor, Some(&health), &tabs, main)
         }

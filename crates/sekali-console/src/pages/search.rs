@@ -64,14 +64,14 @@ async fn render_search(console: &ConsoleState, request: &Parts, visitor: &Visito
     let search: CustomerSearch = read(fields.iter().filter(is_customer_field).cloned())?;
     let customers = console.find_customers(&visitor.actor(), &search).await?;
     let has_customers = !customers.customers.is_empty() || !customers.other_events.is_empty();
-    let customers = customer::matches(console, wanted, &customers).await?;
+    let customers = customer::matches(console, visitor, wanted, &customers).await?;
 
     let (found, by_key) = tokio::try_join!(
         console.store.read(SearchIds::new(wanted)),
         console.store.read(by_key.page()?)
     )?;
-    let events = event_rows(console, &found.events).await?;
-    let of_row = event_rows(console, &by_key.events).await?;
+    let events = event_rows(console, visitor, &found.events).await?;
+    let of_row = event_rows(console, visitor, &by_key.events).await?;
 
     Ok(html! {
         (top)
@@ -79,7 +79,9 @@ async fn render_search(console: &ConsoleState, request: &Parts, visitor: &Visito
         @if !of_row.is_empty() { (table("Events about a row or an entity with this key", &EVENT_HEAD, &of_row)) }
         @if by_key.next.is_some() { p { a href=(url("/events", [("key", wanted)])) { "List all events with this key" } } }
         (results(console, wanted, &found, &events, of_row.is_empty() && !has_customers))
-        p { a.button href=(url("/events", [("text", wanted)])) { "Search in bodies" } " " span.about { "This is recorded in the audit log." } }
+        @if visitor.person.reads_bodies {
+            p { a.button href=(url("/events", [("text", wanted)])) { "Search in bodies" } " " span.about { "This is recorded in the audit log." } }
+        }
         (hint())
     })
 }

@@ -9,6 +9,7 @@ use sekali_sources::Sources;
 use sekali_status::findings::rows::RowWatch;
 use sekali_status::idle::IdleWatch;
 use sekali_status::incidents::disagreements::watch_nodes;
+use sekali_status::watch::addresses::index_addresses;
 use sekali_status::watch::event_types::count_event_types;
 use sekali_status::watch::fields::watch_fields;
 use sekali_status::watch::traffic::TrafficRecorder;
@@ -25,7 +26,7 @@ const BUSY_ROWS: i64 = 1_000;
 /// What a round has left for later rounds.
 #[derive(Default)]
 struct Unrecorded {
-    /// The rows of the audit trail that are not summed up yet.
+    /// The rows of the audit trail that are not summed up yet, and the events not yet indexed.
     rows: i64,
     /// Whether messages wait. The chart of the backlog needs a sample in every minute for as long
     /// as they do.
@@ -99,5 +100,8 @@ async fn record_round(
     }
     watch_fields(store, sources).await?;
     count_event_types(store, sources).await?;
+    if config.admin.is_some() {
+        left.rows += index_addresses(store).await?;
+    }
     Ok(left)
 }

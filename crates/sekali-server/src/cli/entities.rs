@@ -11,7 +11,7 @@ use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::corrections::ResetEntity;
 use sekali_status::display::format::origin_mark;
-use sekali_status::display::redact::redact_rows;
+use sekali_status::display::redact::Audience;
 use sekali_status::reports::{
     EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ShowEntity,
     WaitingEntity,
@@ -259,7 +259,9 @@ impl ShowEntityArgs {
             }
             shown => shown?,
         };
-        redact_rows(&mut entity.events, &store, config.private()).await?;
+        Audience::with_content(config.private())
+            .redact_rows(&mut entity.events, &store)
+            .await?;
 
         if self.json {
             output::json(&entity)?

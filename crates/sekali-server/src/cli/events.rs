@@ -6,7 +6,7 @@ use sekali_model::text::{or_dash, time};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_status::display::format::origin_mark;
-use sekali_status::display::redact::redact_rows;
+use sekali_status::display::redact::Audience;
 use sekali_status::reports::results::REFUSALS_AMONG;
 use sekali_status::reports::{
     CountStatuses, EventHistory, EventPage, EventRow, ResultKind, ShowEvent, StatusCounts,
@@ -124,7 +124,9 @@ impl ListEventsArgs {
 
         let list = self.filter.page(self.before, self.limit)?;
         let mut page = store.read(list).await?;
-        redact_rows(&mut page.events, &store, config.private()).await?;
+        Audience::with_content(config.private())
+            .redact_rows(&mut page.events, &store)
+            .await?;
 
         if self.json {
             output::json(&page.events)?;

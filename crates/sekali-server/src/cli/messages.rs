@@ -13,7 +13,7 @@ use sekali_node::run;
 use sekali_repair::bulk;
 use sekali_repair::bulk::BulkSelection;
 use sekali_repair::messages::{ChangeMessages, MessageAction};
-use sekali_status::display::redact::redact_errors;
+use sekali_status::display::redact::Audience;
 use sekali_status::reports::ReadDepth;
 use sekali_status::reports::messages::{
     FindMessages, ListMessages, MessageRow, ReadMessageDestination, SendRow,
@@ -124,7 +124,9 @@ impl ListMessagesArgs {
             .iter_mut()
             .map(|row| (row.event_seq, &mut row.message))
             .collect();
-        redact_errors(errors, &store, config.private()).await?;
+        Audience::with_content(config.private())
+            .redact_errors(errors, &store)
+            .await?;
 
         if self.json {
             output::json(&messages)?;

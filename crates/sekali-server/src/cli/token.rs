@@ -1,6 +1,7 @@
 //! `sekali token`: manages access tokens for the console and the API.
 
 use clap::{Args, Subcommand};
+use sekali_access::actor::COMMAND_LINE;
 use sekali_access::tokens::new_token;
 use sekali_access::{ListTokens, RevokeToken, TokenRow};
 use sekali_model::reason::Role;
@@ -38,13 +39,36 @@ pub(crate) struct CreateTokenArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Name of the token's owner, shown in the audit log
+    #[arg(value_parser = parse_name)]
     name: String,
-    /// Role: viewer (read-only) or operator (can also make changes, such as retrying events)
+    /// Role: viewer (sees results and amounts, but no content) or operator (sees bodies, and can
+    /// make changes such as retrying events)
     #[arg(long, default_value = "viewer", value_parser = parse_role)]
     role: Role,
+    /// Let a viewer read bodies, the values of columns, differences and errors too
+    #[arg(long)]
+    bodies: bool,
     /// How long the token is valid, such as 90d [default: until revoked]
     #[arg(long = "for", value_name = "SPAN", value_parser = parse_span)]
     good_for: Option<Span>,
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Err("the name must not be empty".to_owned()),
+        name if name.to_lowercase().contains(COMMAND_LINE) => Err(format!(
+            "the audit log marks commands with \"{COMMAND_LINE}\", so no name may contain that"
+        )),
+        name => Ok(name.to_owned()),
+    }
+}
+
+fn role_words(role: &str, reads_bodies: bool) -> String {
+    if reads_bodies {
+        format!("{role} with bodies")
+    } else {
+        role.to_owned()
+    }
 }
 
 fn parse_role(text: &str) -> Result<Role, String> {
@@ -60,9 +84,11 @@ impl CreateTokenArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let good_for = self.good_for.map(Into::into);
-        let (add, secret) = new_token(&self.name, self.role, good_for)?;
+        let (mut add, secret) = new_token(&self.name, self.role, good_for)?;
+        add.reads_bodies = self.bodies;
         let id = add.id.clone();
-        let subject = format!("{id} for {} ({})", self.name, self.role.code());
+        let role = role_words(self.role.code(), self.bodies);
+        let subject = format!("{id} for {} ({role})", self.name);
         audit::actor()
             .commit(&store, "token.create", &subject, add)
             .await?;
@@ -95,7 +121,7 @@ impl ListTokensArgs {
             vec![
                 token.id.clone(),
                 token.name.clone(),
-                token.role.clone(),
+                role_words(&token.role, token.reads_bodies),
                 time(token.created_at),
                 or_dash(token.ends_at.map(time)),
             ]
@@ -120,8 +146,13 @@ impl RevokeTokenArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();
+        let tokens = store.read(ListTokens).await?;
+        let subject = match tokens.iter().find(|token| token.id == id) {
+            Some(token) => format!("{id} of {}", token.name),
+            None => id.clone(),
+        };
         audit::actor()
-            .commit(&store, "token.revoke", &self.id, RevokeToken { id })
+            .commit(&store, "token.revoke", &subject, RevokeToken { id })
             .await?;
         output::line(&format!("the token {} was revoked", self.id));
         Ok(DONE)

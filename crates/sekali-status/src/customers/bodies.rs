@@ -233,16 +233,7 @@ impl BodyScan {
                     .filter(|event| event.is_damaged && event.stored_id.is_none());
                 scanned.damaged.extend(damaged.map(|event| event.seq));
 
-                // Parsing bodies is slow, and must not block deliveries on this thread.
-                let find = find.clone();
-                let found = tokio::task::spawn_blocking(move || {
-                    events.iter().filter_map(&*find).collect::<Vec<_>>()
-                });
-                scanned.found.extend(
-                    found
-                        .await
-                        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())),
-                );
+                scanned.found.extend(find_in(events, find.clone()).await);
             }
 
             // The next window ends after the newest unread event, or where this window starts if
@@ -254,6 +245,32 @@ impl BodyScan {
         scanned.looked_back = store.read(ReadStop(self.seqs)).await?;
         Ok(scanned)
     }
+}
+
+/// Passes each of these events to `find`, and collects what that returns.
+pub(crate) async fn read_each_body<T: Send + 'static>(
+    store: &Store,
+    mut seqs: &[i64],
+    find: impl Fn(&EventBody) -> Option<T> + Send + Sync + 'static,
+) -> Result<Vec<T>> {
+    let (find, mut found) = (Arc::new(find), Vec::new());
+    while !seqs.is_empty() {
+        let (events, read_len) = store.read(ReadBodies::first_of(seqs)).await?;
+        seqs = &seqs[read_len..];
+        found.extend(find_in(events, find.clone()).await);
+    }
+    Ok(found)
+}
+
+/// Parsing bodies is slow, so it runs on a thread where it blocks no deliveries.
+async fn find_in<T: Send + 'static>(
+    events: Vec<EventBody>,
+    find: Arc<impl Fn(&EventBody) -> Option<T> + Send + Sync + 'static>,
+) -> Vec<T> {
+    let found = tokio::task::spawn_blocking(move || events.iter().filter_map(&*find).collect());
+    found
+        .await
+        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Returns the sequence number of the newest event in a range that still has a body.

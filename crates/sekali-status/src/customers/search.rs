@@ -7,15 +7,17 @@ use sekali_db::error::Result;
 use sekali_model::event::CustomerKey;
 use serde::Serialize;
 
-use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};
+use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents, read_each_body};
 use super::index::{NewestEvents, WithId};
-use super::{Timeline, Viewer};
-use crate::display::redact::redact_rows;
-use crate::matching::{MatchMode, SearchHits};
+use super::{CustomerReader, Timeline};
+use crate::matching::addresses_in;
 use crate::reports::{EventRow, ReadEvents};
+use crate::watch::addresses::WithAddress;
 
 /// The most customers that a search returns, and the most events that it shows of each.
 const MAX_MATCHES: usize = 10;
+/// How many of the newest events with an address are read for their customers.
+const MAX_WITH_ADDRESS: i64 = 1_000;
 
 /// The customers that a search has found.
 #[derive(Clone, Debug, Serialize)]
@@ -39,12 +41,12 @@ pub struct Matches {
 }
 
 impl Matches {
-    /// Returns whether the text looks like an email address.
-    /// A search for an address reads the bodies of all events.
-    pub fn is_address(text: &str) -> bool {
-        text.split_once('@').is_some_and(|(name, domain)| {
-            !name.is_empty() && domain.contains('.') && !domain.contains(['@', ':', '/'])
-        })
+    /// Returns the email address in a text, in lower case, as that of `Ann <ann@example.org>`.
+    pub fn address_in(text: &str) -> Option<String> {
+        // An address with `%` in it has a second reading. The one that was typed comes first.
+        let addresses = addresses_in(text.as_bytes());
+        let typed = text.to_lowercase();
+        addresses.into_iter().min_by_key(|one| !typed.contains(one))
     }
 }
 
@@ -57,7 +59,7 @@ struct BodyMatch {
     is_match: bool,
 }
 
-impl Viewer {
+impl CustomerReader {
     /// Finds the customers with an id or an address.
     /// With `look_from`, it continues where an earlier search stopped.
     pub async fn search(
@@ -66,7 +68,8 @@ impl Viewer {
         text: &str,
         look_from: Option<i64>,
     ) -> Result<Matches> {
-        let is_address = Matches::is_address(text);
+        let address = Matches::address_in(text);
+        let is_address = address.is_some();
         // Some providers name no customer, but their payments contain the buyer's email address.
         let sources: Vec<String> = self
             .sources
@@ -81,6 +84,13 @@ impl Viewer {
         };
         let mut customers = store.read(with_id).await?;
 
+        let (with_address, indexed_to) = match address.clone() {
+            Some(address) => {
+                let limit = MAX_WITH_ADDRESS;
+                store.read(WithAddress { address, limit }).await?
+            }
+            None => (Vec::new(), 0),
+        };
         let scan = BodyScan {
             sources,
             scope: None,
@@ -89,17 +99,18 @@ impl Viewer {
             } else {
                 ScannedEvents::Unknown
             },
-            seqs: 0..look_from.unwrap_or(i64::MAX),
+            seqs: indexed_to + 1..look_from.unwrap_or(i64::MAX),
         };
         let budget = if is_address || look_from.is_some() {
             ScanBudget::SEARCH
         } else {
             ScanBudget::QUICK
         };
-        let (viewer, text) = (self.clone(), text.to_owned());
-        let mut scanned = scan
-            .run(store, budget, move |event| viewer.match_body(event, &text))
-            .await?;
+        let (reader, text) = (self.clone(), text.to_owned());
+        let find = move |event: &EventBody| reader.match_body(event, &text, address.as_deref());
+        let mut scanned = scan.run(store, budget, find.clone()).await?;
+        let indexed = read_each_body(store, &with_address, find).await?;
+        scanned.found.extend(indexed);
         scanned.found.sort_by_key(|hit| Reverse(hit.seq));
 
         let mut seqs = Vec::new();
@@ -140,7 +151,7 @@ impl Viewer {
 
         let (events, _) = store.read(ReadEvents { seqs }).await?;
         let mut other_events: Vec<EventRow> = events.into_iter().map(|event| event.row).collect();
-        redact_rows(&mut other_events, store, &self.private).await?;
+        self.audience.redact_rows(&mut other_events, store).await?;
         Ok(Matches {
             has_more: has_more && !(timelines.is_empty() && other_events.is_empty()),
             customers: timelines,
@@ -150,29 +161,25 @@ impl Viewer {
         })
     }
 
-    /// Reads an event's customer, and checks whether the event matches the text.
-    /// A private value never counts as a match.
-    fn match_body(&self, event: &EventBody, text: &str) -> Option<BodyMatch> {
+    /// Reads an event's customer, and checks whether the event has the id or the address.
+    ///
+    /// A private id never matches. A private address does, since its user knows all of it already.
+    fn match_body(&self, event: &EventBody, id: &str, address: Option<&str>) -> Option<BodyMatch> {
         let (source, body) = (self.sources.get(&event.source)?, event.body.as_ref()?);
         let mut customer = event.customer(&self.sources);
 
-        let has_address = |body: &[u8]| {
-            Matches::is_address(text) && MatchMode::Whole.matches(&SearchHits::find(body, text))
-        };
+        let has_address = address.is_some_and(|address| addresses_in(body).contains(address));
         let has_id = |customer: &Option<CustomerKey>| {
-            customer
-                .as_ref()
-                .is_some_and(|customer| customer.id == text)
+            customer.as_ref().is_some_and(|customer| customer.id == id)
         };
 
-        let mut is_match = has_id(&customer) || has_address(body);
         // Hiding values is slow, so it is done only for the few bodies that match.
-        if is_match {
-            let shown = self.searched_body(&event.source, body);
+        if has_address || has_id(&customer) {
+            let shown = self.shown_body(&event.source, body);
             customer
                 .take_if(|customer| !self.may_see_id(source, &customer.id, &event.headers, &shown));
-            is_match = has_id(&customer) || has_address(&shown);
         }
+        let is_match = has_address || has_id(&customer);
 
         Some(BodyMatch {
             seq: event.seq,

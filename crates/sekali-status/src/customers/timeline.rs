@@ -10,8 +10,7 @@ use serde::Serialize;
 
 use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};
 use super::index::NewestEvents;
-use super::{Viewer, customers_of};
-use crate::display::redact::redact_rows;
+use super::{CustomerReader, customers_of};
 use crate::reports::{CountUnfetched, EventRow, ReadEvents};
 
 /// Pages are short because the body of each event is read.
@@ -72,7 +71,7 @@ pub struct CustomerEvent {
     pub state: Option<String>,
 }
 
-impl Viewer {
+impl CustomerReader {
     /// Reads a page of a customer's events.
     /// It reads a limited number of bodies, and reports where it stopped.
     pub async fn timeline(&self, store: &Store, request: TimelineRequest) -> Result<Timeline> {
@@ -171,7 +170,7 @@ impl Viewer {
         })
     }
 
-    /// Reads events with their payments. Leaves out those whose customer id the viewer may not see.
+    /// Reads events with their payments. Leaves out those whose customer id the user may not see.
     async fn events(
         &self,
         store: &Store,
@@ -206,7 +205,7 @@ impl Viewer {
             }
         }
 
-        redact_rows(&mut rows, store, &self.private).await?;
+        self.audience.redact_rows(&mut rows, store).await?;
         let events = rows.into_iter().zip(payments).map(|(event, payment)| {
             let Payment {
                 amount,

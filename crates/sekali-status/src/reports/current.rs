@@ -12,7 +12,7 @@ use sekali_engine::store::{ReadPast, decode_origins};
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
-use sekali_model::private::{HIDDEN, Private};
+use sekali_model::private::{CLIENT_SECRET, HIDDEN, Private};
 use sekali_model::timings::Timeout;
 use sekali_order::{OrderedTable, RowOrigins};
 use sekali_sources::{
@@ -411,6 +411,7 @@ impl<'a> RowReader<'a> {
     fn is_private(&self, column: &str) -> bool {
         let private = &self.source.hidden_paths();
         is_all_private(self.source)
+            || column.ends_with(CLIENT_SECRET)
             || self
                 .transition(column)
                 .is_some_and(|transition| transition.state.may_read(private))

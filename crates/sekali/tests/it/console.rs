@@ -52,6 +52,7 @@ async fn sessions_end_when_closed_expired_or_their_token_is_revoked() {
             id: id.to_owned(),
             name: format!("ådå {id}"),
             role: Role::Operator,
+            reads_bodies: true,
             secret_hash,
             good_for,
         };
@@ -107,6 +108,7 @@ async fn a_change_and_its_audit_entry_commit_together() {
                 token_id: "a".to_owned(),
                 name: "ada".to_owned(),
                 role: Role::Operator,
+                reads_bodies: true,
             },
             action: "variant.dismiss",
             subject: "other content\0 of e".to_owned(),

@@ -29,6 +29,7 @@ async fn a_repeated_admin_request_is_applied_once() {
                     token_id: "a".to_owned(),
                     name: "ada".to_owned(),
                     role: Role::Operator,
+                    reads_bodies: true,
                 },
                 action: "test",
                 subject: String::new(),

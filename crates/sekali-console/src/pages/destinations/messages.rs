@@ -1,9 +1,9 @@
 //! A destination's messages, and the forms that retry them.
 
 use maud::{Markup, html};
+use sekali_model::private::HIDDEN;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, or_dash};
-use sekali_status::display::redact::redact_errors;
 use sekali_status::reports::messages::MessageRow;
 use sekali_status::reports::{
     CountRetryable, ListLength, PageMessages, QueueDepth, RetryBounds, Retryable,
@@ -36,11 +36,10 @@ pub(super) async fn list(
         .store
         .read(PageMessages::new(id, shown, which.cursor))
         .await?;
-    let errors = messages
-        .iter_mut()
-        .map(|row| (row.event_seq, &mut row.message))
-        .collect();
-    redact_errors(errors, &console.store, &console.settings.private).await?;
+    let audience = console.audience(&visitor.person);
+    audience
+        .redact_messages(&mut messages, &console.store)
+        .await?;
 
     let forms = bulk_forms(console, visitor, id).await?;
     let rows: Vec<_> = messages
@@ -126,7 +125,7 @@ fn row(visitor: &Visitor, message: &MessageRow) -> Vec<Markup> {
         html! { a.id href={ "/events/" (message.event_seq) } { (or_dash(message.event_id.as_deref())) } },
         at(message.created_at),
         text(message.attempts),
-        html! { @if let Some(error) = &message.message { div.prose { (error) } } @else if let Some(code) = &message.reason { (reason(code)) } },
+        html! { @if let Some(error) = message.message.as_ref().filter(|error| *error != HIDDEN) { div.prose { (error) } } @else if let Some(code) = &message.reason { (reason(code)) } },
         html! {
             @if state == Some(Status::Received) { "queued" } @else { (message.next_attempt_at.map_or_else(|| text("-"), due_at)) }
             @if let (true, Some(act)) = (visitor.is_operator(), act) { " " (retry_form(visitor, &message.destination, act, only, "Try now")) }

@@ -19,7 +19,7 @@ use super::states::states;
 use crate::auth::Visitor;
 use crate::input::read;
 use crate::pages::components::{
-    at_or_dash, copyable, entity_page, facts, name, status, table, text,
+    at_or_dash, copyable, entity_page, facts, name, no_content, status, table, text,
 };
 use crate::pages::event_rows::{EVENT_HEAD, event_rows};
 use crate::pages::handler::{PageResult, query, render_page};
@@ -73,13 +73,19 @@ async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visito
     let mut changes = Vec::new();
     let source = console.sources.get(&key.source);
     if let Some(source) = source {
+        current = current_entity(&console.store, source, &key).await?;
+        console
+            .audience(&visitor.person)
+            .redact_current(&mut current);
+    }
+    let has_changes = source.is_some() && visitor.person.reads_bodies;
+    if has_changes {
         // The first event of the next, older page supplies the "before" values for the oldest event
         // of this page.
         let mut history = page.history.clone();
         history.events.extend(page.older.clone());
         // This also records the view in the audit log.
         changes = console.changes(&visitor.actor(), &history).await?;
-        current = current_entity(&console.store, source, &key).await?;
     }
 
     if !current.has_counted_versions {
@@ -90,7 +96,7 @@ async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visito
         page.history.state = None;
     }
 
-    let rows = event_rows(console, &page.history.events).await?;
+    let rows = event_rows(console, visitor, &page.history.events).await?;
     Ok(html! {
         div.heading {
             h1 { (name(&key.entity_type)) " " (name(&key.entity_id)) }
@@ -106,12 +112,15 @@ async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visito
             }
             section.card { h2 { "Details" } (details(&page.history)) }
         }
-        details.card open[wanted.changes] {
-            summary { "What each event changed" }
-            (changes_table(&page.history, &changes))
+        @if has_changes {
+            details.card open[wanted.changes] {
+                summary { "What each event changed" }
+                (changes_table(&page.history, &changes))
+            }
         }
         (events(&page, &rows, before.is_some()))
-        @if source.is_some() { p.about { "Views of this page are recorded in the audit log." } }
+        @if has_changes { p.about { "Views of this page are recorded in the audit log." } }
+        @if !visitor.person.reads_bodies { (no_content("The values of columns")) }
     })
 }
 

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use sekali_model::facts::EventOrigin;
+use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
 use sekali_model::text::{counted, duration, url_encode};
 use sekali_status::display::format::{columns_note, decision_text, origin_mark};
@@ -105,7 +106,7 @@ fn message(history: &EventHistory, row: &MessageRow) -> Markup {
                     @if run.len() > 1 { " " (run.len()) " times since " (at(run[0].started_at)) }
                     ", took " (micros(send.duration_us))
                     @if let Some(code) = send.http_status { ", HTTP " (code) }
-                    @if let Some(error) = &send.message { " – " (error) }
+                    @if let Some(error) = send.message.as_ref().filter(|error| *error != HIDDEN) { " – " (error) }
                 }
             }
         }
@@ -113,7 +114,7 @@ fn message(history: &EventHistory, row: &MessageRow) -> Markup {
 }
 
 fn cause(message: Option<&str>, code: Option<&str>) -> Markup {
-    html! { @if let Some(message) = message { p { (message) } } @else if let Some(code) = code { p { (reason(code)) } } }
+    html! { @if let Some(message) = message.filter(|message| *message != HIDDEN) { p { (message) } } @else if let Some(code) = code { p { (reason(code)) } } }
 }
 
 fn message_status(code: &str) -> &str {

@@ -2,10 +2,11 @@
 
 use maud::{Markup, html};
 use sekali_engine::store::VariantRow;
-use sekali_status::display::body;
+use sekali_status::display::differences::{Difference, differences};
 use sekali_status::reports::EventHistory;
 
 use super::body_link;
+use super::folding::foldable;
 use crate::auth::Visitor;
 use crate::pages::components::{at, form_key, table, text, why};
 use crate::pages::effect_choice::{chosen_effects, confirm_repeats, effect_fields};
@@ -60,7 +61,7 @@ pub(super) fn list(
                     p { "The two bodies are equal." }
                 } @else if is_open {
                     (content(console, history, variant))
-                } @else {
+                } @else if visitor.person.reads_bodies {
                     (body_link(history, "Show the differences", "#variants"))
                 }
                 @if variant.decision.is_none() && visitor.is_operator() {
@@ -72,23 +73,30 @@ pub(super) fn list(
 }
 
 fn content(console: &ConsoleState, history: &EventHistory, variant: &VariantRow) -> Markup {
-    let (Some(original), Some(other)) = (&history.body, &variant.body) else {
-        return html! { p { "One of the bodies is no longer stored." } };
+    let source = &history.event.source;
+    let Some(body) = &variant.body else {
+        return html! { p { "Its body is no longer stored." } };
     };
 
     // Comparing large bodies is slow, and must not block deliveries on this thread.
-    let differences = tokio::task::block_in_place(|| {
-        let [original, other] = [original, other]
-            .map(|body| console.sources.hide_personal(&history.event.source, body));
-        body::differences(
-            &original,
-            &other,
-            &console.settings.private,
-            MAX_DIFFERENCES,
-        )
+    let found = history.body.as_ref().map(|original| {
+        let redact = |body: &[u8]| console.redacted_body(source, body);
+        tokio::task::block_in_place(|| differences([original, body], redact, MAX_DIFFERENCES))
     });
-    let rows = Vec::from_iter(differences.into_iter().map(|row| row.map(text).to_vec()));
-    table("Differences", &["Path", "Original", "Variant"], &rows)
+    let row = |Difference { place, values }: &Difference| {
+        Vec::from_iter([place].into_iter().chain(values).map(text))
+    };
+    html! {
+        @match found.as_deref() {
+            None => p { "The original's body is no longer stored." },
+            Some([]) => p { "The bodies have the same values. They differ only in their layout." },
+            Some(found) => div.differences {
+                (table("Differences", &["Path", "Original", "Variant"], &Vec::from_iter(found.iter().map(row))))
+                @if found.len() == MAX_DIFFERENCES { p.about { "These are the first " (MAX_DIFFERENCES) "." } }
+            },
+        }
+        details { summary { "The variant's body" } (foldable(&console.shown_body(source, body))) }
+    }
 }
 
 fn forms(

@@ -10,6 +10,7 @@ use sekali_model::reason::Status;
 use sekali_status::health::ALERTS;
 use sekali_status::reports::ResultKind;
 
+use crate::auth::Visitor;
 use crate::input::EventQuery;
 use crate::state::ConsoleState;
 
@@ -34,6 +35,7 @@ pub(super) fn in_use(fields: Vec<(String, String)>) -> Vec<(String, String)> {
 /// Renders the form. `types` has the event types of each source.
 pub(super) fn form(
     console: &ConsoleState,
+    visitor: &Visitor,
     which: &EventQuery,
     types: &BTreeMap<String, Vec<String>>,
 ) -> Markup {
@@ -45,7 +47,7 @@ pub(super) fn form(
         .filter(|name| !is_listed_type(name));
     let other_since = which.since.clone().filter(|since| !is_listed_age(since));
 
-    let fields = [
+    let mut fields = vec![
         ("id", "Id starts with", &which.id),
         ("entity", "Entity", &which.entity),
         ("key", "Key of your row", &which.key),
@@ -54,8 +56,10 @@ pub(super) fn form(
         ("reason", "Reason code", &which.reason),
         ("since", "Since (2h, or a time)", &other_since),
         ("until", "Until", &which.until),
-        ("text", "Text in the body", &which.text),
     ];
+    if visitor.person.reads_bodies {
+        fields.push(("text", "Text in the body", &which.text));
+    }
     let has_more = which.status.is_some() || fields.iter().any(|(.., value)| value.is_some());
     // Half of a time or a code is an error, and each search in bodies is audited.
     let needs_enter = |name| matches!(name, "reason" | "since" | "until" | "text");

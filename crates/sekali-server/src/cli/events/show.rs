@@ -1,14 +1,14 @@
 //! `sekali events show`: prints an event with its deliveries, attempts, messages, variants and
 //! entity.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use sekali_model::reason::Detail;
 use sekali_model::text::{or_dash, shell_word, time, time_ns};
 use sekali_sources::app::missed_in;
 use sekali_status::display::format::{columns_note, decision_text, signature};
-use sekali_status::display::redact::redact_history;
+use sekali_status::display::redact::Audience;
 use sekali_status::reports::EventHistory;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -32,7 +32,9 @@ impl ShowEventArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let (store, mut history) = self.event.find().await?;
         let config = self.event.config.load()?;
-        redact_history(&mut history, &store, config.private()).await?;
+        Audience::with_content(config.private())
+            .redact_history(&mut history, &store)
+            .await?;
 
         let redact = config.redactor();
         let body = if self.body {
@@ -43,12 +45,19 @@ impl ShowEventArgs {
         let redacted = body.map(|body| redact(&history.event.source, body));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
 
+        let variants = history.variants.iter().filter(|_| self.body);
+        let variant_bodies = BTreeMap::from_iter(variants.filter_map(|variant| {
+            let body = redact(&history.event.source, variant.body.as_ref()?);
+            Some((variant.id, String::from_utf8_lossy(&body).into_owned()))
+        }));
+
         if self.json {
             let mut value = serde_json::to_value(&history)?;
-            if self.body
-                && let Some(object) = value.as_object_mut()
-            {
-                object.insert("body".into(), body.map(|body| body.into_owned()).into());
+            if self.body {
+                value["body"] = body.into();
+            }
+            if !variant_bodies.is_empty() {
+                value["variant_bodies"] = serde_json::to_value(variant_bodies)?;
             }
             output::json(&value)?;
             return Ok(DONE);
@@ -57,6 +66,9 @@ impl ShowEventArgs {
         print_history(&history);
         if let Some(body) = body {
             output::lines(&format!("\nBody\n{body}"));
+        }
+        for (id, body) in variant_bodies {
+            output::lines(&format!("\nBody of variant {id}\n{body}"));
         }
         Ok(DONE)
     }

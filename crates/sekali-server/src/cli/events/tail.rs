@@ -11,7 +11,7 @@ use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_status::display::format::origin_mark;
-use sekali_status::display::redact::redact_rows;
+use sekali_status::display::redact::Audience;
 use sekali_status::reports::EventRow;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -92,7 +92,9 @@ impl TailArgs {
             .events;
         events.reverse();
         if self.json {
-            redact_rows(&mut events, store, config.private()).await?;
+            Audience::with_content(config.private())
+                .redact_rows(&mut events, store)
+                .await?;
         }
         Ok(events)
     }

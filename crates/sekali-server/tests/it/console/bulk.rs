@@ -95,10 +95,11 @@ impl Operator {
         let reply = self.console.ask(
             &request,
             &[("Cookie", &self.cookie)],
-            &body
-                .extend_pairs([("why", "fixed"), ("confirmed", "on")])
-                .finish(),
+            &body.append_pair("why", "fixed").finish(),
         );
+        if reply.status == 200 {
+            return self.press(&reply.text(), "Run them again");
+        }
         assert_eq!(reply.status, 303, "{}", reply.text());
         reply.header("location").unwrap().to_owned()
     }
