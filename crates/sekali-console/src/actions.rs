@@ -8,6 +8,7 @@ use sekali_access::idempotency::{Finished, IdempotentChange, RequestKey};
 use sekali_db::error::Error;
 use sekali_engine::store::{EventFilter, VariantRow};
 use sekali_repair::corrections::DismissVariant;
+use sekali_repair::refusals::AdmittedAll;
 use sekali_repair::replays::check_effect_names;
 use sekali_repair::{actions, refusals};
 use sekali_sources::Source;
@@ -179,6 +180,17 @@ impl ConsoleState {
     pub(super) async fn admit_kept(&self, actor: &Actor, id: i64) -> Result<Vec<i64>, Problem> {
         let public_url = self.settings.public_url.as_deref();
         Ok(refusals::admit(&self.store, actor, &self.sources, public_url, id).await?)
+    }
+
+    /// Admits every kept request that verifies, of one source or of all.
+    pub(super) async fn admit_all(
+        &self,
+        actor: &Actor,
+        source: Option<String>,
+    ) -> Result<AdmittedAll, Problem> {
+        let public_url = self.settings.public_url.as_deref();
+        let admit = refusals::admit_all(&self.store, actor, &self.sources, public_url, source);
+        self.in_steps(actor, async { Ok(admit.await?) }).await
     }
 
     /// Stores a variant as a separate event, and returns its sequence number.

@@ -17,7 +17,10 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Slows down token guessing.
 const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 
+/// Holds the secrets of sessions, newest first and separated by dots. A browser has one cookie for
+/// all ports of a host, so the consoles on that host share it.
 const COOKIE: &str = "sekali_session";
+const MAX_SESSIONS: usize = 8;
 /// Holds the key of the login form, which is shown before there is a session.
 const LOGIN_COOKIE: &str = "sekali_login";
 
@@ -28,6 +31,17 @@ fn read_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split("; "))
         .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn session_secrets(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let secrets = read_cookie(headers, COOKIE).unwrap_or_default().split('.');
+    let is_secret = |secret: &&str| {
+        !secret.is_empty()
+            && secret
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    secrets.filter(is_secret).take(MAX_SESSIONS)
 }
 
 /// Returns the key of this browser's login form, if it has loaded one.
@@ -92,19 +106,24 @@ impl ConsoleState {
     /// Authenticates a request by its cookie.
     /// Returns `None` if the session is missing or has expired.
     pub(super) async fn visitor(&self, headers: &HeaderMap) -> Result<Option<Visitor>, Problem> {
-        let Some(secret) = read_cookie(headers, COOKIE).map(str::to_owned) else {
-            return Ok(None);
-        };
-        let credential = Credential::Session(secret_hash(&secret));
-        let person = self.store.read(FindPerson(credential)).await?;
-        Ok(person.map(|person| Visitor { person, secret }))
+        for secret in Vec::from_iter(session_secrets(headers).map(str::to_owned)) {
+            let credential = Credential::Session(secret_hash(&secret));
+            if let Some(person) = self.store.read(FindPerson(credential)).await? {
+                return Ok(Some(Visitor { person, secret }));
+            }
+        }
+        Ok(None)
     }
 
     /// Opens a session and returns its cookie, or `None` if the token is wrong.
     ///
     /// Failed logins share one rate limit across all clients.
     /// The limit never applies to a valid token.
-    pub(super) async fn log_in(&self, token: &str) -> Result<Option<String>, Problem> {
+    pub(super) async fn log_in(
+        &self,
+        headers: &HeaderMap,
+        token: &str,
+    ) -> Result<Option<String>, Problem> {
         let credential = Credential::Token(secret_hash(token.trim()));
         let Some(person) = self.store.read(FindPerson(credential)).await? else {
             let _guess = self
@@ -122,14 +141,27 @@ impl ConsoleState {
             good_for: SESSION_LIFETIME,
         };
         self.store.write(open).await?;
-        Ok(Some(self.cookie(COOKIE, &secret, SESSION_LIFETIME)))
+
+        // Otherwise a logout would fall back to the former session of this console.
+        let former = self.visitor(headers).await?.map(|visitor| visitor.secret);
+        let others = session_secrets(headers).filter(|other| Some(*other) != former.as_deref());
+        let secrets = Vec::from_iter([&*secret].into_iter().chain(others)).join(".");
+        Ok(Some(self.cookie(COOKIE, &secrets, SESSION_LIFETIME)))
     }
 
     /// Ends a session, and returns the cookie that clears it in the browser.
-    pub(super) async fn log_out(&self, visitor: &Visitor) -> Result<String, Problem> {
+    pub(super) async fn log_out(
+        &self,
+        headers: &HeaderMap,
+        visitor: &Visitor,
+    ) -> Result<String, Problem> {
         let hash = secret_hash(&visitor.secret);
         self.store.write(CloseSession(hash)).await?;
-        Ok(self.cookie(COOKIE, "", Duration::ZERO))
+        let others = session_secrets(headers).filter(|other| *other != visitor.secret);
+        Ok(match Vec::from_iter(others).join(".").as_str() {
+            "" => self.cookie(COOKIE, "", Duration::ZERO),
+            others => self.cookie(COOKIE, others, SESSION_LIFETIME),
+        })
     }
 
     /// Returns a key for the login form, and its cookie.

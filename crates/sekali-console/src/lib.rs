@@ -16,7 +16,7 @@ use axum::Router;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request};
 use axum::middleware::{Next, from_fn, map_response};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use http::{HeaderName, HeaderValue, header};
 use sekali_engine::engine::Engine;
 use sekali_sources::outbox::Destination;
@@ -70,8 +70,7 @@ async fn refuse_invalid_url(
         .and_then(|()| input::expect_text(request.uri().query().unwrap_or_default().as_bytes()));
     match checked {
         Ok(()) => next.run(request).await,
-        Err(problem) if request.uri().path().starts_with("/api/") => problem.into_response(),
-        Err(problem) => pages::problem_page(problem),
+        Err(problem) => pages::problem_response(request.uri(), problem),
     }
 }
 

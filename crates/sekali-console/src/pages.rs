@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use http::{StatusCode, header};
+use http::{StatusCode, Uri, header};
 
 use super::problem::Problem;
 use super::state::ConsoleState;
@@ -48,7 +48,7 @@ macro_rules! static_files {
 }
 
 /// The path, content type and text of each static file. These need no session.
-const FILES: [(&str, &str, &str); 8] = static_files! {
+const FILES: [(&str, &str, &str); 9] = static_files! {
     "icon.svg": "image/svg+xml",
     "style.css": "text/css",
     "script/main.mjs": "text/javascript",
@@ -56,6 +56,7 @@ const FILES: [(&str, &str, &str); 8] = static_files! {
     "script/filters.mjs": "text/javascript",
     "script/live.mjs": "text/javascript",
     "script/page.mjs": "text/javascript",
+    "script/paging.mjs": "text/javascript",
     "script/panel.mjs": "text/javascript",
 };
 
@@ -73,6 +74,7 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
         .route("/failures", get(failures::list))
         .route("/events", get(events::list))
         .route("/events/redrive", post(retry::redrive))
+        .route("/events/dismiss", post(failures::dismiss))
         .route("/events/{seq}", get(event::show))
         .route("/events/{seq}/{act}", post(event::act))
         .route("/customer", get(customer::show))
@@ -99,19 +101,25 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
         .route("/sources/{id}/dismiss", post(sources::dismiss))
         .route("/variants", get(variants::list))
         .route("/refusals", get(refusals::list))
+        .route("/refusals/admit", post(refusals::admit_all))
         .route("/refusals/settle", post(refusals::settle))
         .route("/refusals/{id}/admit", post(refusals::admit))
         .route("/audit", get(audit::audit))
         .route("/login", get(login::ask_for_token).post(login::log_in))
         .route("/logout", post(login::log_out))
-        .fallback(async || {
-            Problem::new(StatusCode::NOT_FOUND, "not_found", "page not found").into_response()
+        .fallback(async |uri: Uri| {
+            let problem = Problem::new(StatusCode::NOT_FOUND, "not_found", "page not found");
+            problem_response(&uri, problem)
         })
 }
 
-/// Renders a problem that was found before any handler ran.
-pub(super) fn problem_page(problem: Problem) -> Response {
-    handler::PageError::Problem(problem).into_response()
+/// Answers with a problem that no handler has found: as JSON for the API, and otherwise as a page.
+pub(super) fn problem_response(uri: &Uri, problem: Problem) -> Response {
+    if uri.path().starts_with("/api/") {
+        problem.into_response()
+    } else {
+        handler::PageError::Problem(problem).into_response()
+    }
 }
 
 fn file(kind: &'static str, text: &'static str) -> Response {

@@ -774,6 +774,10 @@ codes! {
             discard` or the console. Or a redrive has found that an unusable event is a duplicate \
             or a batch, and other events apply its changes. `sekali events show ID` prints the \
             event's history.";
+        AdmittedByOperator = "admitted_by_operator",
+            "The request was refused, and an operator admitted it later.",
+            "Nothing. Its signature did not verify when it arrived, and did after the source was \
+            corrected. `sekali events show ID` says who admitted it.";
         ErasedByOperator = "erased_by_operator",
             "An operator erased the content.",
             "Nothing. Someone ran `sekali events erase` or `sekali entities erase`, which cannot \

@@ -13,6 +13,7 @@ use sekali_engine::admit::readmit::{ReadmissionResult, Readmit};
 use sekali_engine::store::replays::ReplayNamed;
 use sekali_engine::store::{ChangeReplay, ChooseReplayed, ReadOutcome, ReplayScope, VariantRow};
 use sekali_model::clock::Clock;
+use sekali_model::limits::Limits;
 use sekali_model::reason::ReplayStatus;
 use sekali_sources::app::FORWARD;
 use sekali_sources::{Effect, Source, Sources};
@@ -231,13 +232,16 @@ pub async fn dismiss_problem(
     }
 }
 
-/// Pauses delivery to a destination.
+/// Pauses delivery to a destination. Returns once the nodes have had the time to notice that.
 pub async fn pause_destination(store: &Store, actor: &Actor, id: &str) -> Result<()> {
     let change = PauseDestination {
         id: id.to_owned(),
         reason: actor.why.clone(),
     };
-    actor.commit(store, "destination.pause", id, change).await
+    actor.commit(store, "destination.pause", id, change).await?;
+    // A node notices at its next poll. Only an idle one that gets no notifications takes longer.
+    tokio::time::sleep(Limits::default().poll.mul_f32(1.25)).await;
+    Ok(())
 }
 
 /// Resumes delivery to a destination.

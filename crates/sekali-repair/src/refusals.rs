@@ -1,4 +1,4 @@
-//! Lists refused deliveries, and admits a kept request once it verifies.
+//! Admits a kept request once it verifies.
 
 use std::time::Instant;
 
@@ -6,93 +6,24 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_access::actor::Actor;
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction, from_row};
+use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::admit::identify::{Arrival, ClaimedSubject, identify, subjects};
 use sekali_engine::admit::tenant_secrets::TenantSecrets;
-use sekali_engine::store::Admit;
+use sekali_engine::store::attempts::insert_attempts;
+use sekali_engine::store::{Admit, operator_attempt};
 use sekali_model::event::{Delivery, InitialState, NewEvent};
+use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_model::text::time;
 use sekali_sources::{Source, Sources};
-use sekali_status::reports::{FindRejected, RejectedRow};
+use sekali_status::reports::{FindRejected, ListRejected, RejectedRow};
 use sekali_verify::{NoDocuments, Rejection, Request, Verify as _};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-/// The most deliveries that one page scans, refused or not.
-const SCAN_LEN: i64 = 20_000;
+mod list;
+mod owed;
 
-/// A delivery that stored no event.
-#[derive(Clone, Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RefusedRow {
-    /// Its number among all deliveries.
-    pub id: i64,
-    /// The source's stable id.
-    pub source: String,
-    /// When it arrived, in milliseconds UTC.
-    pub received_at: i64,
-    /// The outcome's code.
-    pub outcome: String,
-    /// The reason's code.
-    pub reason: Option<String>,
-    /// The status that it was answered with.
-    pub http_status: i64,
-    /// The sender's address.
-    pub remote_address: Option<String>,
-}
-
-/// Lists refused deliveries, newest first.
-#[derive(Clone, Debug)]
-pub struct ListRefused {
-    /// Only deliveries of this source.
-    pub source: Option<String>,
-    /// Only deliveries below this number.
-    pub before: Option<i64>,
-    /// The maximum number of results.
-    pub limit: i64,
-}
-
-impl Transaction for ListRefused {
-    /// The rows, and `before` for the next page if there are older deliveries.
-    type Output = (Vec<RefusedRow>, Option<i64>);
-    const STEP: &'static str = "list refused deliveries";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const LOWEST: &str =
-            "select id from webhook_deliveries where id < ? order by id desc limit 1 offset ?";
-        // `coalesce` keeps the planner from reading every refusal through the index on `inbox_seq`.
-        const REFUSED: &str = "select id, source, received_at, outcome, reason, http_status, remote_address from webhook_deliveries \
-            where id >= ? and id < ? and coalesce(inbox_seq, 0) = 0 and (? is null or source = ?) order by id desc limit ?";
-
-        let before = self.before.unwrap_or(i64::MAX);
-        let source = self.source.as_deref();
-        let lowest = conn
-            .query_value::<i64>(LOWEST, &[before.into(), SCAN_LEN.into()])
-            .await
-            .step(Self::STEP)?;
-
-        let values = [
-            lowest.unwrap_or(0).into(),
-            before.into(),
-            source.into(),
-            source.into(),
-            self.limit.into(),
-        ];
-        let rows = conn
-            .query(REFUSED, &values, |row| {
-                Ok(from_row!(row => RefusedRow {
-                    id, source, received_at, outcome, reason, http_status, remote_address,
-                }))
-            })
-            .await
-            .step(Self::STEP)?;
-
-        // A full page continues after its last row. Any other continues where the scan stopped.
-        let next = match rows.last() {
-            Some(last) if rows.len() as i64 == self.limit => Some(last.id),
-            _ => lowest,
-        };
-        Ok((rows, next))
-    }
-}
+pub use list::{ListRefused, RefusedRow, list_kept};
+pub use owed::record_owed;
 
 /// Verifies a kept request with today's settings, stores its events, and returns their numbers.
 ///
@@ -124,6 +55,8 @@ pub async fn admit(
     .map_err(|why| Error::Conflict {
         problem: format!("request {id} cannot be admitted: {why}"),
     })?;
+    // Once it is admitted, the request can no longer prove that the secret was wrong.
+    record_owed(store, source, public_url, store.clock().now_ms()).await?;
 
     let delivery = |mut event: NewEvent| {
         if let InitialState::Leased(_) = event.initial_state {
@@ -142,6 +75,13 @@ pub async fn admit(
 
     let change = AdmitKeptRequest {
         id,
+        refused_at_ms: kept.at_ms,
+        note: format!(
+            "refused at {} with 401 ({}), and {}",
+            time(kept.at_ms),
+            kept.reason,
+            actor.note("admitted")
+        ),
         admit: Admit {
             deliveries: events.into_iter().map(delivery).collect(),
             lease: None,
@@ -155,6 +95,46 @@ pub async fn admit(
             change,
         )
         .await
+}
+
+/// What became of all kept requests.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AdmittedAll {
+    /// How many requests were admitted.
+    pub admitted: usize,
+    /// Why each of the others was not. They are still kept.
+    pub left: Vec<String>,
+}
+
+/// Admits every kept request that verifies, of one source or of all.
+///
+/// The oldest comes first, because events without a time are ordered by their arrival.
+pub async fn admit_all(
+    store: &Store,
+    actor: &Actor,
+    sources: &Sources,
+    public_url: Option<&str>,
+    source: Option<String>,
+) -> Result<AdmittedAll> {
+    let actor = actor.clone().with_request(None);
+    let limit = i64::MAX;
+    let mut result = AdmittedAll::default();
+    for kept in store
+        .read(ListRejected { source, limit })
+        .await?
+        .iter()
+        .rev()
+    {
+        match admit(store, &actor, sources, public_url, kept.id).await {
+            Ok(_) => result.admitted += 1,
+            Err(error @ (Error::Conflict { .. } | Error::NotFound { .. })) => {
+                result.left.push(error.to_string());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(result)
 }
 
 /// Rebuilds a kept request, and passes it to `read`.
@@ -262,6 +242,9 @@ fn not_kept(id: i64) -> Error {
 /// Replaces a kept request with its events.
 struct AdmitKeptRequest {
     id: i64,
+    refused_at_ms: i64,
+    /// The note for the history of each new event.
+    note: String,
     admit: Admit,
 }
 
@@ -281,6 +264,17 @@ impl Transaction for AdmitKeptRequest {
             return Err(not_kept(self.id));
         }
         let receipts = self.admit.run(conn).await?.receipts;
+
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let new = receipts
+            .iter()
+            .filter(|one| one.outcome == Outcome::Accepted);
+        let notes = Vec::from_iter(new.filter_map(|receipt| receipt.seq).map(|seq| {
+            operator_attempt(seq, now_ms, Status::Received, Reason::AdmittedByOperator)
+                .lasting((now_ms - self.refused_at_ms) * 1000)
+                .with_note(&self.note)
+        }));
+        insert_attempts(conn, &notes).await?;
         Ok(receipts.iter().filter_map(|receipt| receipt.seq).collect())
     }
 }

@@ -29,16 +29,29 @@ pub enum OutageKind {
     StoreUnavailable,
     /// A source whose sender does not retry was answered 503.
     DeliveriesLost,
+    /// A source's secret was wrong, and the refused requests were not kept.
+    SecretWrong,
 }
 
 impl OutageKind {
-    const ALL: [Self; 3] = [Self::NoServer, Self::StoreUnavailable, Self::DeliveriesLost];
+    const ALL: [Self; 4] = [
+        Self::NoServer,
+        Self::StoreUnavailable,
+        Self::DeliveriesLost,
+        Self::SecretWrong,
+    ];
+
+    /// Returns whether it has lost deliveries, and so stays on record until they are settled.
+    pub fn is_loss(self) -> bool {
+        matches!(self, Self::DeliveriesLost | Self::SecretWrong)
+    }
 
     fn code(self) -> &'static str {
         match self {
             Self::NoServer => "no_server",
             Self::StoreUnavailable => "store_unavailable",
             Self::DeliveriesLost => "deliveries_lost",
+            Self::SecretWrong => "secret_wrong",
         }
     }
 }
@@ -54,7 +67,7 @@ pub struct Outage {
     pub first_at: i64,
     /// When it ended, in milliseconds UTC.
     pub last_at: i64,
-    /// How many deliveries were answered 503.
+    /// How many deliveries were refused.
     pub refused: i64,
     /// The error.
     pub cause: Option<String>,
@@ -82,8 +95,7 @@ static OUTAGES: Insert = Insert::new(
 impl Outage {
     pub(crate) async fn record(&self, conn: &mut Conn<'_>, node_id: &str) -> Result<()> {
         const STEP: &str = RecordOutage::STEP;
-        const FORGET: &str =
-            "delete from webhook_outages where kind <> 'deliveries_lost' and last_at < ?";
+        const FORGET: &str = "delete from webhook_outages where subject = '' and last_at < ?";
         let mut row = ValueRows::with_capacity(7, 1);
         row.push([
             self.kind.code().into(),
@@ -128,15 +140,15 @@ impl Transaction for RecordOutage {
 }
 
 /// Reads the last hundred outages, oldest first, and then each source's lost deliveries as one
-/// outage.
+/// outage of each kind.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOutages;
 
 const ENDED: &str = "select kind, subject, first_at, last_at, refused, cause from webhook_outages \
-    where kind <> 'deliveries_lost' order by last_at desc limit 100";
+    where subject = '' order by last_at desc limit 100";
 
 const LOST: &str = "select kind, subject, min(first_at) as first_at, max(last_at) as last_at, cast(sum(refused) as {int}) as refused, \
-    max(cause) as cause from webhook_outages where kind = 'deliveries_lost' group by kind, subject";
+    max(cause) as cause from webhook_outages where subject <> '' group by kind, subject";
 
 impl Transaction for ReadOutages {
     type Output = Vec<Outage>;
@@ -182,20 +194,19 @@ impl Transaction for SettleLost {
     const STEP: &'static str = "settle lost deliveries";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
-        let is_of_source = |outage: &Outage| {
-            outage.kind == OutageKind::DeliveriesLost && *outage.subject == *self.source
-        };
-        let Some(lost) = ReadOutages.run(conn).await?.into_iter().find(is_of_source) else {
+        let mut lost = ReadOutages.run(conn).await?;
+        lost.retain(|outage| outage.kind.is_loss() && *outage.subject == *self.source);
+        if lost.is_empty() {
             let problem = format!("source {} has no lost deliveries to settle", self.source);
             return Err(Error::Conflict { problem });
-        };
+        }
         let window = SettleCompared {
             source: self.source.clone(),
-            since_ms: lost.first_at,
-            until_ms: lost.last_at,
+            since_ms: i64::MIN,
+            until_ms: i64::MAX,
         };
         window.run(conn).await?;
-        Ok(lost.refused)
+        Ok(lost.iter().map(|outage| outage.refused).sum())
     }
 }
 
@@ -215,7 +226,8 @@ impl Transaction for SettleCompared {
     const STEP: &'static str = SettleLost::STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        const SETTLE: &str = "delete from webhook_outages where kind = 'deliveries_lost' and subject = ? and first_at >= ? and last_at <= ?";
+        const SETTLE: &str =
+            "delete from webhook_outages where subject = ? and first_at >= ? and last_at <= ?";
         let values = [
             Value::Text(&self.source),
             self.since_ms.into(),

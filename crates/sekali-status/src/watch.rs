@@ -7,7 +7,7 @@
 //! `cursor`, which has the loop that they share.
 
 pub mod addresses;
-mod cursor;
+pub mod cursor;
 pub mod event_types;
 pub mod fields;
 pub mod last_hour;

@@ -2,8 +2,8 @@
 
 use schemars::JsonSchema;
 use sekali_repair::actions;
-use sekali_repair::refusals::{ListRefused, RefusedRow};
-use sekali_status::reports::{ListRejected, RejectedRow};
+use sekali_repair::refusals::{AdmittedAll, ListRefused, RefusedRow, list_kept};
+use sekali_status::reports::RejectedRow;
 use serde::Deserialize;
 
 use super::endpoint::{ApiBuilder, ApiCall, ApiResult, Changed};
@@ -30,6 +30,12 @@ pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
         "admitKeptRequest",
         "Store the events of a kept request that now verifies",
         admit,
+    )
+    .post(
+        "/refusals/kept/admit",
+        "admitKeptRequests",
+        "Store the events of every kept request that now verifies",
+        admit_all,
     )
     .post(
         "/refusals/settle",
@@ -80,17 +86,9 @@ async fn kept(call: ApiCall<RefusalsQuery>) -> ApiResult<Page<Vec<RejectedRow>>>
         limit,
     } = call.input;
 
-    // Reading all kept requests is cheap, because `keep_rejected` limits their number.
-    let mut all = call
-        .console
-        .store
-        .read(ListRejected {
-            source,
-            limit: i64::MAX,
-        })
-        .await?;
-    all.retain(|row| before.is_none_or(|before| row.id < before));
-    Ok(Page::first(all, rows(limit)?, |last| {
+    let (console, limit) = (&call.console, rows(limit)?);
+    let found = list_kept(&console.store, &console.sources, source, before, limit + 1).await?;
+    Ok(Page::first(found, limit, |last| {
         vec![("before", last.id.to_string())]
     }))
 }
@@ -116,6 +114,22 @@ async fn admit(call: ApiCall<AdmitKept>) -> ApiResult<Changed> {
         .await?
         .len();
     Ok(Changed { count })
+}
+
+/// A request to admit all kept requests.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct AdmitAllKept {
+    /// Only those of this source.
+    source: Option<String>,
+    /// The reason, for the audit log.
+    why: Option<String>,
+}
+
+async fn admit_all(call: ApiCall<AdmitAllKept>) -> ApiResult<AdmittedAll> {
+    let AdmitAllKept { source, why } = call.input;
+    let actor = call.actor.with_reason(why);
+    call.console.admit_all(&actor, source).await
 }
 
 /// A request to settle lost deliveries.

@@ -17,7 +17,7 @@ use sekali_status::display::format::parse_time;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::components::{at, filtered, invalid_filter, table, text, url};
+use super::components::{at, filtered, invalid_filter, pager, table, text, url};
 use super::handler::{PageError, PageResult, query, render_page};
 use crate::input::read;
 use crate::state::ConsoleState;
@@ -132,10 +132,8 @@ async fn render_audit(console: &ConsoleState, request: &Parts) -> PageResult {
     let rows: Vec<_> = entries.iter().map(row).collect();
     let list = html! {
         (table("Newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
-        @if let Some(next) = next {
-            @if rows.len() < PAGE_LEN { p.about { "Older entries have not been searched yet." } }
-            p { a.button rel="next" href=(next_url(&fields, &next.to_string())) { "Older entries" } }
-        }
+        (pager("entries", which.before.map(|_| next_url(&fields, "")), next.map(|next| next_url(&fields, &next.to_string()))))
+        @if next.is_some() && rows.len() < PAGE_LEN { p.about { "Older entries have not been searched yet." } }
     };
     Ok(html! { (top) (filtered(list)) })
 }

@@ -177,7 +177,7 @@ impl Chart {
                 svg viewBox=(self.view_box()) preserveAspectRatio="none" role="group" aria-label=(caption) {
                     @for bar in (0..bars).filter(|bar| self.height_of(*bar) > 0) {
                         a href=[link(&time(self.start_of(bar)), &time(self.start_of(bar + 1)))] {
-                            title { (clock(bar)) " UTC" @for layer in &self.layers { ", " (layer.counts[bar]) " " (layer.name) } }
+                            title data-at=(time(self.start_of(bar))) { (clock(bar)) " UTC" @for layer in &self.layers { ", " (layer.counts[bar]) " " (layer.name) } }
                             rect.slot x=(bar * WIDTH) width=(WIDTH) height=(HEIGHT) {}
                             (self.stack(bar, top))
                         }

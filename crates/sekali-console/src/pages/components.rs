@@ -54,6 +54,21 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
     }
 }
 
+/// Renders the links to the first and to the next page of a list. Put it right after the table.
+///
+/// A list can only be read backwards from a cursor. So the script remembers the pages through which
+/// the user came, and adds a link to the previous one.
+pub(super) fn pager(what: &str, newest: Option<String>, older: Option<String>) -> Markup {
+    html! {
+        @if newest.is_some() || older.is_some() {
+            p.pager {
+                @if let Some(page) = newest { a.button rel="first" href=(page) { "Newest " (what) } }
+                @if let Some(page) = older { a.button rel="next" href=(page) { "Older " (what) } }
+            }
+        }
+    }
+}
+
 /// Renders the part of a page that its filters choose.
 /// The script replaces it when a filter changes.
 pub(super) fn filtered(content: Markup) -> Markup {

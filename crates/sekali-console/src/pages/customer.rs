@@ -12,19 +12,20 @@ use sekali_sources::NOTICE_TYPE;
 use sekali_status::customers::{CustomerEvent, LookedBack, Matches, Timeline};
 use sekali_status::display::format::origin_mark;
 
-use super::components::{at, name, table, url};
+use super::components::{at, name, pager, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge, type_and_id, what_happened};
-use super::handler::{PageResult, query, render_page};
+use super::handler::{PageResult, known_query, render_page};
 use crate::auth::Visitor;
 use crate::customers::CustomerQuery;
 use crate::input::read;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-const HEAD: [&str; 6] = [
+const HEAD: [&str; 7] = [
     "Result",
     "Event",
     "Amount",
+    "Refunded",
     "State",
     "What happened",
     "Received",
@@ -38,7 +39,7 @@ pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Part
 }
 
 async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
-    let query: CustomerQuery = read(query(request))?;
+    let query: CustomerQuery = read(known_query::<CustomerQuery>(request))?;
     let timeline = console.customer(&visitor.actor(), &query).await?;
     let before = query.before.map(|seq| seq.to_string()).unwrap_or_default();
     let source = console.sources.get(&timeline.source);
@@ -47,9 +48,7 @@ async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visi
         h1 { "Customer " (name(&timeline.customer_id)) " " span.about { (owner(&timeline)) } }
         (waiting_notices(&timeline))
         (events("Events, latest first", &timeline))
-        @if let Some(next) = timeline.next {
-            p { a.button rel="next" href=(page(&timeline, &[("before", &next.to_string())])) { "Older events" } }
-        }
+        (pager("events", query.before.map(|_| page(&timeline, &[])), timeline.next.map(|next| page(&timeline, &[("before", &next.to_string())]))))
         @if let Some(stop) = timeline.looked_back {
             @let from = stop.seq.to_string();
             (look_further(UNREAD, stop, &page(&timeline, &[("before", &before), ("look_from", &from)])))
@@ -179,6 +178,7 @@ fn row(
     CustomerEvent {
         event,
         amount,
+        refunded,
         currency,
         state,
     }: &CustomerEvent,
@@ -187,6 +187,7 @@ fn row(
         html! { (result_badge(event.result.kind)) (origin_mark(event)) },
         type_and_id(event),
         money(amount.as_deref(), currency.as_deref()),
+        money(refunded.as_deref(), currency.as_deref()),
         html! { @if let Some(state) = state { (name(state)) } },
         what_happened(&event.result),
         at(event.received_at),

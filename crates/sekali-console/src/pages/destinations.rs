@@ -217,7 +217,7 @@ async fn render_destinations(
         @if console.destinations.is_empty() {
             p.about { "A destination is an application, a URL or a broker to which Sekali sends events. Add one to the config file, with " code { "[[destination]]" } "." }
         }
-        div #handlers { @for overview in &health.facts.handlers { (handlers::tables(overview)) } }
+        div #handlers data-refresh="5" { @for overview in &health.facts.handlers { (handlers::tables(overview)) } }
     })
 }
 
@@ -275,7 +275,7 @@ async fn render_destination(
     ];
 
     Ok(html! {
-        div.heading { h1 { (id) } (summary.buttons(visitor)) }
+        div #destination .heading data-refresh="5" { h1 { (id) } (summary.buttons(visitor)) }
         @if is_retired { p.problem { "This destination is no longer configured. Configure it again before you retry its messages." } }
         div.columns data-refresh="5" {
             section.card { (facts(&known)) }
@@ -284,8 +284,10 @@ async fn render_destination(
                 (summary.backlog(period).large("Most messages at once", |_, _| None))
             }
         }
-        @for overview in health.facts.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(id)) { (handlers::tables(overview)) }
-        (messages)
+        div #of-destination data-refresh="5" {
+            @for overview in health.facts.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(id)) { (handlers::tables(overview)) }
+            (messages)
+        }
     })
 }
 

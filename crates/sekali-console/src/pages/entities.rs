@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::components::{at, at_or_dash, entity_page, filtered, name, status, table, text, url};
 use super::event_rows::{type_and_id, what_happened};
-use super::handler::{PageResult, query, render_page};
+use super::handler::{PageResult, known_query, render_page};
 use crate::auth::Visitor;
 use crate::input::read;
 use crate::queries::EntitiesQuery;
@@ -48,7 +48,13 @@ pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Part
 }
 
 async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
-    let fields = query(request);
+    let mut fields = known_query::<EntitiesQuery>(request);
+    for (_, typed) in fields
+        .iter_mut()
+        .filter(|(name, _)| name == "type" || name == "scope")
+    {
+        *typed = typed.trim().to_owned();
+    }
     let chosen: EntityFilter = read(fields.clone())?;
 
     // Entities can be listed by id only within one source.

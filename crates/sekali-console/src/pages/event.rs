@@ -125,8 +125,12 @@ async fn render_event(
         }
     }
 
-    // Each refresh of a page that was asked for with its body would add to the audit log.
-    let refresh_seconds = (event.result.kind.is_pending() && !is_open).then_some(2);
+    // A colleague may retry or dismiss a failed event at any time.
+    let refresh_seconds = match event.result.kind {
+        kind if kind.is_pending() => Some(2),
+        ResultKind::Failed => Some(5),
+        _ => None,
+    };
     let form = RetryForm::of(visitor, event);
     let mut replay = html! {};
     if let Some(RetryForm::Replay) = form {
@@ -135,7 +139,8 @@ async fn render_event(
     }
 
     Ok(html! {
-        div #outcome data-refresh=[refresh_seconds] {
+        // A refresh leaves out the body, each view of which would add to the audit log.
+        div #outcome data-refresh=[refresh_seconds] data-from={ "/events/" (event.seq) } {
             h1 { @if !event.event_type.is_empty() { (name(&event.event_type)) " " } span.about { (name(&event.event_id)) } }
             div #result { (result_badge(event.result.kind)) div.prose { (event.result.summary) } }
             @if let Some(error) = event.result.error.as_ref().filter(|_| person.reads_bodies) { pre tabindex="0" { (error) } }
@@ -205,6 +210,10 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>, payment: &Pay
         (
             "Amount",
             super::customer::money(payment.amount.as_deref(), payment.currency.as_deref()),
+        ),
+        (
+            "Refunded",
+            super::customer::money(payment.refunded.as_deref(), payment.currency.as_deref()),
         ),
         ("Entity", entity),
         ("Version", text(or_dash(event.source_version))),

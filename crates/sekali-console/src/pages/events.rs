@@ -1,4 +1,4 @@
-//! The list of events. Its first page refreshes itself.
+//! The list of events. It refreshes itself.
 
 use std::sync::Arc;
 
@@ -13,13 +13,15 @@ use sekali_status::watch::event_types::read_type_names;
 
 use super::components::{filtered, invalid_filter, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows};
-use super::handler::{PageError, PageResult, query, render_page};
+use super::handler::{PageError, PageResult, known_query, query, render_page};
 use super::retry;
 use crate::auth::Visitor;
 use crate::input::{self, EventQuery, read};
 use crate::state::ConsoleState;
+use newer::NewerPage;
 
 mod filters;
+mod newer;
 
 pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&console, &request, "Events", async |visitor| {
@@ -29,7 +31,7 @@ pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Part
 }
 
 async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
-    let fields = filters::in_use(query(request));
+    let fields = filters::in_use(known_query::<EventQuery>(request));
     let mut which: EventQuery = read(fields.clone())?;
 
     // Sekali's own alerts are events too.
@@ -44,12 +46,19 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
     which.hides_fetched_notices =
         which.id.is_none() && which.event_type.as_deref() != Some(NOTICE_TYPE);
 
+    if let NewerPage { after: Some(seq) } = read(query(request))? {
+        which.before = newer::page_above(console, &which, seq).await?;
+    }
+
     let actor = visitor.actor();
     let (types, page) = tokio::join!(
         read_type_names(&console.store),
         console.events(&actor, &which)
     );
-    let top = html! { h1 { "Events" } (filters::form(console, visitor, &which, &types?)) };
+    let top = html! {
+        div.heading { h1 { "Events" } span #keys .about hidden { kbd { "j" } " and " kbd { "k" } " step through the events" } }
+        (filters::form(console, visitor, &which, &types?))
+    };
     let page = match page {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
             let main = html! { (top) (invalid_filter(&problem.detail)) };
@@ -59,18 +68,22 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
     };
 
     let rows = event_rows(console, visitor, &page.events).await?;
-    let page_below = |before: &str| {
+    let page_at = |cursor: &str, seq: Option<i64>| {
         let pairs = fields.iter().map(|(name, value)| (&**name, &**value));
         let kept = pairs.filter(|(name, _)| *name != "before");
-        url("/events", kept.chain([("before", before)]))
+        let seq = seq.map(|seq| seq.to_string()).unwrap_or_default();
+        url("/events", kept.chain([(cursor, &*seq)]))
     };
     let is_full_page = rows.len() as i64 == input::rows(which.limit)?;
     let retry = retry::form_for_list(console, visitor, &which, &page.events).await?;
     // Each search in bodies adds to the audit log, so a search does not refresh itself.
-    let is_live = which.before.is_none() && which.text.is_none();
+    let refresh_seconds = which
+        .text
+        .is_none()
+        .then_some(which.before.map_or(2, |_| 5));
+    let this_page = page_at("before", which.before);
 
     let list = html! {
-        (retry)
         @for seq in &page.damaged {
             p.problem role="alert" { "The body of " a href={ "/events/" (seq) } { "event #" (seq) } " is damaged, so it was not searched." }
         }
@@ -79,10 +92,16 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
         } @else {
             (table("Newest first", &EVENT_HEAD, &rows))
         }
-        @if let Some(next) = page.next {
-            p {
-                a.button rel="next" href=(page_below(&next.to_string())) { "Older events" }
-                @if !is_full_page { " " span.about { "Events below #" (next) " were not searched yet." } }
+        @if which.before.is_some() || page.next.is_some() {
+            p.pager {
+                @if let Some(before) = which.before {
+                    a.button rel="first" href=(page_at("before", None)) { "Newest events" }
+                    a.button rel="prev" href=(page_at("after", Some(before.saturating_sub(1)))) { "Newer events" }
+                }
+                @if let Some(next) = page.next {
+                    a.button rel="next" href=(page_at("before", Some(next))) { "Older events" }
+                    @if !is_full_page { span.about { "Events below #" (next) " were not searched yet." } }
+                }
             }
         }
         @if which.hides_alerts {
@@ -90,10 +109,11 @@ async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor)
         }
     };
     let list = html! {
+        div #list-actions { (retry) }
         // While the user reads the list, the script leaves its rows in place and shows this link
         // instead.
-        div.notice aria-live="polite" { a #new-events .button.primary href=(page_below("")) hidden {} }
-        div #events data-refresh=[is_live.then_some(2)] { (list) }
+        div.notice aria-live="polite" { a #new-events .button.primary href=(this_page) hidden {} }
+        div #events data-refresh=[refresh_seconds] data-from=(this_page) { (list) }
     };
     Ok(html! { (top) (filtered(list)) })
 }

@@ -1,11 +1,12 @@
 //! What failed, and why: the failures of effects, handlers and destinations, grouped by source and
 //! cause.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::response::Response;
+use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::{Reason, Status};
@@ -18,10 +19,10 @@ use sekali_status::watch::traffic::Bucket;
 use serde::Deserialize;
 
 use super::chart::{Chart, ChartPeriod};
-use super::components::{advice, at, table, url};
+use super::components::{advice, at, form_key, pager, table, url, why};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge};
-use super::handler::{PageResult, query, render_with_health};
-use super::retry::form_for_listed;
+use super::handler::{PageResult, query, render_with_health, submit_and_redirect};
+use super::retry::{form_for_listed, listed_seqs, seqs_field};
 use crate::auth::Visitor;
 use crate::input::read;
 use crate::state::ConsoleState;
@@ -35,26 +36,9 @@ const PAGE_LEN: usize = 50;
 struct FailuresQuery {
     /// Empty for all sources.
     source: String,
-    /// Shows only the group that contains this event, and lists its events.
-    /// A URL cannot name the cause, whose text may be private.
-    like: Option<i64>,
-    /// Like `like`, for the group that contains this message.
-    like_message: Option<i64>,
+    /// Shows only the group with this key, and lists its events.
+    group: Option<u32>,
     before: Option<i64>,
-}
-
-impl FailuresQuery {
-    fn is_for_one_group(&self) -> bool {
-        self.like.is_some() || self.like_message.is_some()
-    }
-
-    fn shows(&self, group: &FailureGroup) -> bool {
-        !self.is_for_one_group()
-            || group.events.iter().any(|event| match event.message_seq {
-                Some(seq) => self.like_message == Some(seq),
-                None => self.like == Some(event.seq),
-            })
-    }
 }
 
 pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
@@ -78,12 +62,14 @@ async fn render_list(
     Ok(html! {
         div.heading {
             h1 { "Failures" @if !which.source.is_empty() { " of " (which.source) } }
-            @if !which.source.is_empty() || which.is_for_one_group() { a href="/failures" { "All failures" } }
+            @if !which.source.is_empty() || which.group.is_some() { a href="/failures" { "All failures" } }
         }
-        @if dead.0.is_empty() && retried.0.is_empty() {
-            @if which.is_for_one_group() { p.card { "That event is no longer among the latest failures." } } @else { (no_failures()) }
+        div #failures data-refresh="5" {
+            @if dead.0.is_empty() && retried.0.is_empty() {
+                @if which.group.is_some() { p.card { "No event fails for this cause any more." } } @else { (no_failures()) }
+            }
+            (dead) (retried)
         }
-        (dead) (retried)
         @if console.has_forward() {
             p.about {
                 "If your application has refused a forwarded event, it is listed here while it is among the newest " (REFUSALS_AMONG) " events. "
@@ -126,10 +112,14 @@ async fn section(
 
     let query = GroupFailures::new(source, status).by_result();
     let (mut groups, is_cut) = console.store.read(query).await?;
-    groups.retain(|group| which.shows(group));
+    let mut group_counts = BTreeMap::<i64, usize>::new();
+    for seq in groups.chunks(1).flat_map(event_seqs) {
+        *group_counts.entry(seq).or_default() += 1;
+    }
+    groups.retain(|group| which.group.is_none_or(|key| key == group.key));
     let events = match groups.first() {
         None => return Ok(html! {}),
-        Some(group) if which.is_for_one_group() => events(console, visitor, group, which).await?,
+        Some(group) if which.group.is_some() => events(console, visitor, group, which).await?,
         Some(_) => html! {},
     };
 
@@ -150,7 +140,12 @@ async fn section(
         }
         @if is_cut { p.problem { "There are more. Only the latest " (GroupFailures::MAX_EVENTS) " are grouped and counted here." } }
         @if causes > MAX_GROUPS { p.about { "Only the " (MAX_GROUPS) " most frequent causes are shown." } }
-        @for group in &groups { (card(console, visitor, group, which, result, now_ms)) }
+        @for group in &groups {
+            section.card {
+                (card(console, visitor, group, which, result, now_ms))
+                @if result == ResultKind::Failed && group.part != FailedPart::Forward { (dismiss_form(visitor, group, &group_counts)) }
+            }
+        }
         (events)
     })
 }
@@ -226,39 +221,78 @@ fn card(
     let unusable = group.events.len() - retryable.len() - overtaken;
 
     html! {
-        section.card {
-            div.heading {
-                span { strong { (part(group)) ", " a href=(group_page(group, which, "")) { (counted(count, "event")) } " of " (group.source) } ": " (advice(&cause(group, result))) }
-                span.about.nowrap { (chart.small("Failures over time")) (period.words()) }
-            }
-            @if let Some(sample) = group.sample.as_ref().filter(|_| visitor.person.reads_bodies) { pre { (sample) } }
-            div.heading {
-                span.about { "Last failed " (at(last_at)) ". " a href={ "/events/" (group.sample_seq) } { "Open the sample" } }
-                @if !is_retired { (form_for_listed(visitor, destination, &retryable)) }
-            }
-            @if let Some(note) = overtaken_note(overtaken) { p.about { (note) } }
-            @if is_retired { p.about { "This destination is no longer configured. Configure it again, or dismiss its events." } }
-            @if unusable > 0 && result == ResultKind::Failed {
-                p.about {
-                    (unusable) " cannot be retried here: "
-                    @if destination.is_some() { "a replay has replaced the message, or it could not be built. For that, correct its effect and replay the event to the destination. Then dismiss the event." }
-                    @else { "the body is no longer stored, or it was unusable on arrival. Correct the source, then retry such an event on its own page." }
-                }
+        div.heading {
+            span { strong { (part(group)) ", " a href=(group_page(group, which, "")) { (counted(count, "event")) } " of " (group.source) } ": " (advice(&cause(group, result))) }
+            span.about.nowrap { (chart.small("Failures over time")) (period.words()) }
+        }
+        @if let Some(sample) = group.sample.as_ref().filter(|_| visitor.person.reads_bodies) { pre { (sample) } }
+        div.heading {
+            span.about { "Last failed " (at(last_at)) ". " a href={ "/events/" (group.sample_seq) } { "Open the sample" } }
+            @if !is_retired { (form_for_listed(visitor, destination, &retryable)) }
+        }
+        @if let Some(note) = overtaken_note(overtaken) { p.about { (note) } }
+        @if is_retired { p.about { "This destination is no longer configured. Configure it again, or dismiss its events." } }
+        @if unusable > 0 && result == ResultKind::Failed {
+            p.about {
+                (unusable) " cannot be retried here: "
+                @if destination.is_some() { "a replay has replaced the message, or it could not be built. For that, correct its effect and replay the event to the destination. Then dismiss the event." }
+                @else { "the body is no longer stored, or it was unusable on arrival. Correct the source, then retry such an event on its own page." }
             }
         }
     }
 }
 
+/// Renders the form that dismisses a group's events.
+///
+/// A dismissal covers all dead letters of an event. So it leaves out an event that is in another
+/// group too, as `group_counts` tells.
+fn dismiss_form(
+    visitor: &Visitor,
+    group: &FailureGroup,
+    group_counts: &BTreeMap<i64, usize>,
+) -> Markup {
+    let all = event_seqs(std::slice::from_ref(group));
+    let seqs = Vec::from_iter(all.iter().copied().filter(|seq| group_counts[seq] == 1));
+    html! {
+        @if visitor.is_operator() && !seqs.is_empty() {
+            details {
+                summary { "Give up on these" }
+                form.inline method="post" action="/events/dismiss" {
+                    (form_key(visitor)) (seqs_field(&seqs))
+                    (why(&format!("why-dismiss-{}", group.key), true))
+                    button { "Dismiss " (seqs.len()) }
+                }
+                @if seqs.len() < all.len() { p.about { "The others have also failed elsewhere. Dismiss them on their own pages." } }
+            }
+        }
+    }
+}
+
+pub(super) async fn dismiss(
+    State(console): State<Arc<ConsoleState>>,
+    request: Request,
+) -> Response {
+    submit_and_redirect(&console, request, async |form| {
+        let actor = form.actor().with_request(None);
+        for seq in listed_seqs(form)? {
+            match console.dismiss_event(&actor, seq).await {
+                // It was retried or dismissed since the page was shown.
+                Err(problem) if problem.status == StatusCode::CONFLICT => {}
+                done => done?,
+            }
+        }
+        Ok("/failures".to_owned())
+    })
+    .await
+}
+
 fn group_page(group: &FailureGroup, which: &FailuresQuery, before: &str) -> String {
-    let (like, seq) = match group.events.first().and_then(|event| event.message_seq) {
-        Some(seq) => ("like_message", seq),
-        None => ("like", group.sample_seq),
-    };
+    let key = group.key.to_string();
     url(
         "/failures",
         [
             ("source", &*which.source),
-            (like, &*seq.to_string()),
+            ("group", &key),
             ("before", before),
         ],
     )
@@ -277,10 +311,11 @@ async fn events(
     let seqs = older.iter().copied().take(PAGE_LEN).collect();
     let events = console.store.read(ReadResults(seqs)).await?;
     let rows = event_rows(console, visitor, &events).await?;
+    let next = older
+        .get(PAGE_LEN)
+        .map(|next| group_page(group, which, &(next + 1).to_string()));
     Ok(html! {
         (table("Newest first", &EVENT_HEAD, &rows))
-        @if let Some(next) = older.get(PAGE_LEN) {
-            p { a.button rel="next" href=(group_page(group, which, &(next + 1).to_string())) { "Older events" } }
-        }
+        (pager("events", which.before.map(|_| group_page(group, which, "")), next))
     })
 }

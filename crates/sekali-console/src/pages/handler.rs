@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use http::request::Parts;
 use http::{StatusCode, header};
 use maud::{Markup, html};
+use schemars::{JsonSchema, SchemaGenerator};
 use sekali_access::actor::Actor;
 use sekali_access::idempotency::RequestKey;
 use sekali_model::text::unsafe_text::escape;
@@ -200,6 +201,15 @@ fn respond(
 /// Reads the query of a request.
 pub(super) fn query(request: &Parts) -> Vec<(String, String)> {
     fields(request.uri.query().unwrap_or_default().as_bytes())
+}
+
+/// Reads the parameters that a type of the API knows. The API refuses any other, but a link to a
+/// page may have gained some on its way, such as `utm_source`.
+pub(super) fn known_query<T: JsonSchema>(request: &Parts) -> Vec<(String, String)> {
+    let schema = T::json_schema(&mut SchemaGenerator::default());
+    let mut fields = query(request);
+    fields.retain(|(name, _)| schema.as_value()["properties"].get(name).is_some());
+    fields
 }
 
 /// A form that an operator sent.

@@ -96,14 +96,15 @@ fn login_page(key: Option<&str>, next: Option<&str>, problem: Option<&str>) -> M
 }
 
 pub(super) async fn log_in(State(console): State<Arc<ConsoleState>>, request: Request) -> Response {
-    let key = login_key(request.headers()).map(str::to_owned);
+    let headers = request.headers().clone();
+    let key = login_key(&headers).map(str::to_owned);
     let next = next_page(request.uri());
     let logged_in = async {
         let token = same_origin_form(request, key.as_deref())
             .await?
             .into_iter()
             .find(|(name, _)| name == "token");
-        console.log_in(&token.unwrap_or_default().1).await
+        console.log_in(&headers, &token.unwrap_or_default().1).await
     };
 
     let (status, problem) = match logged_in.await {
@@ -134,12 +135,13 @@ pub(super) async fn log_out(
     State(console): State<Arc<ConsoleState>>,
     request: Request,
 ) -> Response {
+    let headers = request.headers().clone();
     let logged_out = async {
-        let visitor = console.visitor(request.headers()).await?;
+        let visitor = console.visitor(&headers).await?;
         match visitor {
             Some(visitor) => {
                 same_origin_form(request, Some(&visitor.form_key())).await?;
-                console.log_out(&visitor).await.map(Some)
+                console.log_out(&headers, &visitor).await.map(Some)
             }
             None => Ok::<_, Problem>(None),
         }

@@ -15,7 +15,7 @@ use sekali_repair::retry::{FindRetryable, RetryReceipt};
 use sekali_status::reports::{CountRetryable, EventRow, RetryBounds, Retryable};
 
 use super::components::{at, form_key, url, why};
-use super::handler::{PageResult, query, render_page, submit_and_redirect};
+use super::handler::{PageResult, SubmittedForm, query, render_page, submit_and_redirect};
 use super::outcome::{ActionProgress, ActionStage};
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
@@ -115,24 +115,31 @@ pub(super) fn form_for_listed(
     destination: Option<&str>,
     seqs: &[i64],
 ) -> Markup {
-    // The separator is a dot because a form does not percent-encode it.
-    // That keeps the largest group within the form size limit.
-    let listed = seqs
-        .iter()
-        .map(i64::to_string)
-        .collect::<Vec<_>>()
-        .join(".");
     html! {
         @if let (true, Some(first)) = (visitor.is_operator(), seqs.first()) {
             form.inline method="post" action="/events/redrive" {
                 (form_key(visitor))
-                input type="hidden" name="seqs" value=(listed);
+                (seqs_field(seqs))
                 @if let Some(id) = destination { input type="hidden" name="destination" value=(id); }
                 (why(&format!("why-{}-{first}", destination.map_or("event", |_| "message")), false))
                 button.primary { "Retry " (seqs.len()) }
             }
         }
     }
+}
+
+/// Renders a list of sequence numbers, for [`listed_seqs`].
+pub(super) fn seqs_field(seqs: &[i64]) -> Markup {
+    // The separator is a dot because a form does not percent-encode it.
+    // That keeps the largest group within the form size limit.
+    let listed = Vec::from_iter(seqs.iter().map(i64::to_string)).join(".");
+    html! { input type="hidden" name="seqs" value=(listed); }
+}
+
+pub(super) fn listed_seqs(form: &SubmittedForm) -> Result<Vec<i64>, Problem> {
+    let listed = form.get("seqs").unwrap_or_default();
+    let seqs: Result<_, _> = listed.split('.').map(str::parse).collect();
+    seqs.map_err(|_| Problem::invalid("seqs: expected event numbers"))
 }
 
 pub(super) fn hidden_fields(fields: &[(&str, &Option<String>)]) -> Markup {
@@ -158,12 +165,8 @@ pub(super) async fn redrive(
     submit_and_redirect(&console, request, async |form| {
         // The form has either a list of sequence numbers, or a filter with the bounds of what was
         // counted.
-        let receipt = if let Some(listed) = form.fields.get("seqs") {
-            let seqs: Vec<i64> = listed
-                .split('.')
-                .map(str::parse)
-                .collect::<Result<_, _>>()
-                .map_err(|_| Problem::invalid("seqs: expected event numbers"))?;
+        let receipt = if form.fields.contains_key("seqs") {
+            let seqs = listed_seqs(form)?;
             match form.get("destination") {
                 Some(id) => {
                     console

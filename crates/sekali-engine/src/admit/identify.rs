@@ -147,6 +147,10 @@ pub fn identify_late(
 /// Unlike an event, this cannot be stored.
 #[derive(Clone, Debug)]
 pub struct ClaimedSubject {
+    /// Its id.
+    pub event_id: String,
+    /// Its type.
+    pub event_type: String,
     /// Its entity, whose id is empty if it has none.
     pub entity: EntityKey,
     /// Its customer's id.
@@ -174,6 +178,8 @@ pub fn subjects(
             return None;
         }
         Some(ClaimedSubject {
+            event_id: event.event_id,
+            event_type: event.event_type,
             entity: EntityKey {
                 source: source.id.clone(),
                 scope: event.scope,

@@ -53,6 +53,15 @@ impl Attempt {
             ..self
         }
     }
+
+    /// Sets how long it took.
+    #[must_use]
+    pub fn lasting(self, duration_us: i64) -> Self {
+        Self {
+            duration_us,
+            ..self
+        }
+    }
 }
 
 /// Records attempts in their events' histories.

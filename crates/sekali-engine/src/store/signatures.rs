@@ -23,7 +23,8 @@ const MIN_REJECTED: usize = 5;
 const NEWEST: &str = "select outcome, reason, inbox_seq, payload_hash, received_at, signature_valid, source from webhook_deliveries \
     order by id desc limit 5000";
 
-/// A source whose last delivery, and at least half of its recent deliveries, had a wrong signature.
+/// A source whose last five deliveries had a wrong signature, or the last one and at least half of
+/// the recent ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -162,7 +163,7 @@ impl Transaction for ReadRefusedSources {
             let checked = latest
                 .iter()
                 .filter(|delivery| delivery.has_wrong_signature || delivery.has_valid_signature);
-            if let Some(sample) = mostly_bad(checked, |delivery| delivery.has_wrong_signature) {
+            if let Some(sample) = suspect_secret(checked, |delivery| delivery.has_wrong_signature) {
                 refused.wrong_signatures.push(WrongSignatures {
                     source: source.clone(),
                     wrong: sample.bad_count,
@@ -218,12 +219,14 @@ async fn read_latest_deliveries(
     Ok(by_source)
 }
 
-/// A sample of a source's latest deliveries, of which the newest and at least half are bad.
+/// A sample of a source's latest deliveries, of which the newest is bad.
 pub struct BadSample<'d, D> {
     /// The newest delivery.
     pub newest: &'d D,
     /// How many are bad.
     pub bad_count: usize,
+    /// How many of the newest are bad in a row.
+    run_len: usize,
     /// How many there are.
     pub len: usize,
 }
@@ -234,17 +237,33 @@ pub fn mostly_bad<'d, D>(
     newest_first: impl Iterator<Item = &'d D>,
     is_bad: fn(&D) -> bool,
 ) -> Option<BadSample<'d, D>> {
-    let sample: Vec<_> = newest_first.take(SAMPLE_SIZE).collect();
-    let newest = *sample.first()?;
-    let bad_count = sample.iter().filter(|delivery| is_bad(delivery)).count();
+    BadSample::of(newest_first, is_bad).filter(BadSample::is_mostly_bad)
+}
 
-    if is_bad(newest) && bad_count * 2 >= sample.len() {
-        Some(BadSample {
-            newest,
-            bad_count,
+/// Like [`mostly_bad`] for wrong signatures, of which five in a row are enough too.
+pub fn suspect_secret<'d, D>(
+    newest_first: impl Iterator<Item = &'d D>,
+    is_wrong: fn(&D) -> bool,
+) -> Option<BadSample<'d, D>> {
+    BadSample::of(newest_first, is_wrong)
+        .filter(|sample| sample.is_mostly_bad() || sample.run_len >= MIN_REJECTED)
+}
+
+impl<'d, D> BadSample<'d, D> {
+    fn of(newest_first: impl Iterator<Item = &'d D>, is_bad: fn(&D) -> bool) -> Option<Self> {
+        let sample: Vec<_> = newest_first.take(SAMPLE_SIZE).collect();
+        Some(Self {
+            newest: sample.first().filter(|newest| is_bad(newest))?,
+            bad_count: sample.iter().filter(|delivery| is_bad(delivery)).count(),
+            run_len: sample
+                .iter()
+                .take_while(|delivery| is_bad(delivery))
+                .count(),
             len: sample.len(),
         })
-    } else {
-        None
+    }
+
+    fn is_mostly_bad(&self) -> bool {
+        self.bad_count * 2 >= self.len
     }
 }

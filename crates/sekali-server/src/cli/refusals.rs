@@ -6,9 +6,9 @@ use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::actions;
 use sekali_repair::refusals;
-use sekali_repair::refusals::{ListRefused, RefusedRow};
-use sekali_status::reports::{ListRejected, RejectedRow};
-use sekali_terminal::exit_code::DONE;
+use sekali_repair::refusals::{AdmittedAll, ListRefused, RefusedRow};
+use sekali_status::reports::RejectedRow;
+use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use serde_json::json;
 
@@ -68,13 +68,12 @@ impl ListArgs {
             json,
         } = self;
 
-        let store = run::open_store(&config.load_for_source(source.as_deref())?).await?;
-        let kept = store
-            .read(ListRejected {
-                source: source.clone(),
-                limit,
-            })
-            .await?;
+        let config = config.load_for_source(source.as_deref())?;
+        let (store, sources) = (
+            run::open_store(&config).await?,
+            config.sources_without_secrets()?,
+        );
+        let kept = refusals::list_kept(&store, &sources, source.clone(), None, limit).await?;
         let (refused, next) = store
             .read(ListRefused {
                 source,
@@ -95,10 +94,18 @@ impl ListArgs {
                 row.http_status.to_string(),
                 row.reason.unwrap_or(row.outcome),
                 or_dash(row.remote_address),
+                or_dash(row.event_seq.map(|seq| format!("#{seq}"))),
             ]
         };
         output::table(
-            &["received", "source", "answer", "reason", "from"],
+            &[
+                "received",
+                "source",
+                "answer",
+                "reason",
+                "from",
+                "stored later",
+            ],
             refused.into_iter().map(row).collect(),
         );
         if let Some(next) = next {
@@ -120,13 +127,17 @@ pub(super) fn print_kept(kept: &[RejectedRow]) {
             row.id.to_string(),
             time(row.at_ms),
             row.source.clone(),
+            or_dash(row.event_id.as_deref()),
+            or_dash(row.event_type.as_deref()),
             row.method.clone(),
             row.bytes.to_string(),
             row.reason.clone(),
         ]
     };
     output::table(
-        &["id", "at", "source", "method", "bytes", "reason"],
+        &[
+            "id", "at", "source", "event", "type", "method", "bytes", "reason",
+        ],
         kept.iter().map(row).collect(),
     );
 }
@@ -136,8 +147,14 @@ pub(crate) struct AdmitArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The ids of kept requests, from `refusals list`
-    #[arg(required = true)]
+    #[arg(required_unless_present = "all")]
     ids: Vec<i64>,
+    /// Admit every kept request that now verifies
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    /// With --all, only the requests of this source
+    #[arg(long, requires = "all")]
+    source: Option<String>,
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT")]
     because: Option<String>,
@@ -145,10 +162,19 @@ pub(crate) struct AdmitArgs {
 
 impl AdmitArgs {
     async fn run(mut self) -> anyhow::Result<u8> {
-        let config = self.config.load()?;
+        let config = self.config.load_for_source(self.source.as_deref())?;
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);
         let public_url = config.public_url()?.map(|url| url.to_string());
         let actor = audit::actor().with_reason(self.because);
+
+        if self.all {
+            let all =
+                refusals::admit_all(&store, &actor, &sources, public_url.as_deref(), self.source);
+            let AdmittedAll { admitted, left } = all.await?;
+            left.iter().for_each(|why| output::note(why));
+            output::line(&format!("admitted {}", counted(admitted, "request")));
+            return Ok(if left.is_empty() { DONE } else { FAILED });
+        }
 
         // Admit the requests in the order in which they arrived, because events without a time are
         // ordered by their arrival.

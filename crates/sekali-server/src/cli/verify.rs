@@ -13,6 +13,7 @@ use sekali_model::clock::Clock;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, resolve_secret};
 use sekali_node::{files, run};
+use sekali_repair::refusals::list_kept;
 use sekali_status::reports::{FindRejected, ListRejected, RejectedRow};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
@@ -240,12 +241,12 @@ impl VerifyArgs {
     }
 
     async fn list_rejected(&self) -> anyhow::Result<u8> {
-        let store = run::open_store(&self.config.load()?).await?;
-        let list = ListRejected {
-            source: self.source.clone(),
-            limit: 1000,
-        };
-        let rows = store.read(list).await?;
+        let config = self.config.load()?;
+        let (store, sources) = (
+            run::open_store(&config).await?,
+            config.sources_without_secrets()?,
+        );
+        let rows = list_kept(&store, &sources, self.source.clone(), None, 1000).await?;
         if self.json {
             output::json(&rows)?;
             return Ok(DONE);

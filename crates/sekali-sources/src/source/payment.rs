@@ -18,8 +18,11 @@ use crate::mapping::FieldReader;
 /// What an event says about money and its object's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Payment {
-    /// The amount in the currency's main unit, such as `19.90`.
+    /// What was paid, in the currency's main unit, such as `19.90`. If nothing is paid yet, what is
+    /// asked for. A refund has none.
     pub amount: Option<String>,
+    /// What went back, if anything did.
+    pub refunded: Option<String>,
     /// The currency, in upper case.
     pub currency: Option<String>,
     /// The state, in the provider's words.
@@ -67,12 +70,13 @@ impl<'s> PaymentReader<'s> {
                     .min_by_key(|(_, id)| id != entity_id);
                 let object = object.map(|(object, _)| object);
 
+                let state = object.and_then(|object| self.state(&lookup, object, body));
                 let money = object
                     .into_iter()
                     .chain(self.objects_with_own_place())
-                    .find_map(|object| self.money(&lookup, object));
+                    .find_map(|object| self.money(&lookup, object, state.as_deref()));
                 Payment {
-                    state: object.and_then(|object| self.state(&lookup, object, body)),
+                    state,
                     ..money.unwrap_or_default()
                 }
             })
@@ -85,31 +89,53 @@ impl<'s> PaymentReader<'s> {
         all().filter(move |object| all().filter(|other| other.at == object.at).count() == 1)
     }
 
-    fn money(&self, lookup: &FieldReader<'_>, object: &PayloadObject) -> Option<Payment> {
-        let path = object.shown.amount.as_deref()?;
-        let name = path.rsplit('/').next()?;
-        let amount = field(lookup, object, path)?;
-        let currency = match &object.shown.currency {
+    fn money(
+        &self,
+        lookup: &FieldReader<'_>,
+        object: &PayloadObject,
+        state: Option<&str>,
+    ) -> Option<Payment> {
+        let shown = &object.shown;
+        let currency = match &shown.currency {
             Some(currency) => field(lookup, object, currency),
-            None => value(lookup, self.payloads.currencies.get(name)?),
+            None => {
+                let place = self
+                    .payloads
+                    .currencies
+                    .get(last_step(shown.amount.as_ref()?))?;
+                value(lookup, place)
+            }
+        };
+        let read = |path: &Option<String>| {
+            let path = path.as_deref()?;
+            let amount = field(lookup, object, path)?;
+            Some(self.in_main_unit(amount, last_step(path), currency.as_deref()))
         };
 
-        let is_minor =
-            amount != HIDDEN && self.payloads.minor_units.iter().any(|minor| minor == name);
-        let amount = if is_minor {
-            currency
-                .as_deref()
-                .and_then(|code| money::exponent(code, &self.payloads.currency_exponents))
-                .and_then(|places| shift_decimal(&amount, places))
-                .unwrap_or_else(|| format!("{amount} minor units"))
-        } else {
-            amount
-        };
+        // An invoice is paid with nothing if the customer's balance covers it.
+        let is_paid = state.is_some_and(|state| {
+            let mut paid = object.states.iter().flat_map(|states| &states.paid);
+            state.eq_ignore_ascii_case("paid") || paid.any(|paid| paid == state)
+        });
+        let paid = read(&shown.paid).filter(|paid| is_paid || !is_zero(paid));
+        let amount = paid.or_else(|| read(&shown.amount))?;
         Some(Payment {
-            amount: Some(amount),
+            amount: (shown.amount != shown.refunded).then_some(amount),
+            refunded: read(&shown.refunded).filter(|refunded| !is_zero(refunded)),
             currency: currency.map(|code| code.to_uppercase()),
             state: None,
         })
+    }
+
+    /// Converts the amount of a field with this name.
+    fn in_main_unit(&self, amount: String, name: &str, currency: Option<&str>) -> String {
+        if amount == HIDDEN || self.payloads.minor_units.iter().all(|minor| minor != name) {
+            return amount;
+        }
+        currency
+            .and_then(|code| money::exponent(code, &self.payloads.currency_exponents))
+            .and_then(|places| shift_decimal(&amount, places))
+            .unwrap_or_else(|| format!("{amount} minor units"))
     }
 
     /// Returns the state by which effects order the object, or else its plain status.
@@ -147,6 +173,14 @@ impl<'s> PaymentReader<'s> {
     }
 }
 
+fn last_step(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+fn is_zero(amount: &str) -> bool {
+    amount.starts_with('0') && !amount.contains(|digit| ('1'..='9').contains(&digit))
+}
+
 fn field(lookup: &FieldReader<'_>, object: &PayloadObject, name: &str) -> Option<String> {
     value(lookup, &format!("{}{name}", object.at))
 }
@@ -170,8 +204,55 @@ mod tests {
         let body = Bytes::from(body.to_string());
         let payment = PaymentReader::new(&source).read(event_type, "1", &headers, &body);
         let customer = source.mapping.stored_customer_id(&headers, &body);
-        let parts = [customer, payment.amount, payment.currency, payment.state];
+        let refunded = payment.refunded.map(|amount| format!("-{amount}"));
+        let parts = [
+            customer,
+            payment.amount,
+            refunded,
+            payment.currency,
+            payment.state,
+        ];
         Vec::from_iter(parts.into_iter().flatten()).join(" ")
+    }
+
+    #[test]
+    fn the_amount_is_what_was_paid_beside_what_went_back() {
+        for (event_type, mut object, expected) in [
+            (
+                "invoice.paid",
+                json!({ "status": "paid", "total": 2000, "amount_paid": 500 }),
+                "5.00 USD paid",
+            ),
+            (
+                "invoice.paid",
+                json!({ "status": "paid", "total": 2000, "amount_paid": 0 }),
+                "0.00 USD paid",
+            ),
+            (
+                "invoice.payment_failed",
+                json!({ "status": "open", "total": 2000, "amount_paid": 0 }),
+                "20.00 USD open",
+            ),
+            (
+                "charge.refunded",
+                json!({ "amount": 5000, "amount_refunded": 500 }),
+                "50.00 -5.00 USD partly_refunded",
+            ),
+            (
+                "charge.captured",
+                json!({ "status": "succeeded", "amount": 5000, "amount_captured": 3000, "amount_refunded": 0 }),
+                "30.00 USD succeeded",
+            ),
+            (
+                "refund.created",
+                json!({ "status": "pending", "amount": 500 }),
+                "-5.00 USD pending",
+            ),
+        ] {
+            (object["id"], object["currency"]) = ("1".into(), "usd".into());
+            let body = json!({ "data": { "object": object } });
+            assert_eq!(shown("stripe", event_type, &body), expected);
+        }
     }
 
     #[test]
@@ -190,7 +271,7 @@ mod tests {
         let anonymous = json!({ "event": { "app_user_id": "$RCAnonymousID:1", "original_app_user_id": "ann" } });
         for (preset, event_type, body, expected) in [
             ("adyen", "AUTHORISATION", &refused, "ann 19.90 EUR refused"),
-            ("adyen", "REFUND", &refused, "ann 19.90 EUR failed"),
+            ("adyen", "REFUND", &refused, "ann -19.90 EUR failed"),
             (
                 "razorpay",
                 "subscription.charged",

@@ -63,8 +63,11 @@ pub struct Timeline {
 pub struct CustomerEvent {
     /// The event, with its result.
     pub event: EventRow,
-    /// The amount in the currency's main unit, such as `19.90`.
+    /// What was paid, in the currency's main unit, such as `19.90`. If nothing is paid yet, what is
+    /// asked for. Null for a refund.
     pub amount: Option<String>,
+    /// What went back, if anything did. For a payment, it is the sum of its refunds so far.
+    pub refunded: Option<String>,
     /// The currency, in upper case.
     pub currency: Option<String>,
     /// The state of the payment or other object, in the provider's words.
@@ -209,12 +212,14 @@ impl CustomerReader {
         let events = rows.into_iter().zip(payments).map(|(event, payment)| {
             let Payment {
                 amount,
+                refunded,
                 currency,
                 state,
             } = payment;
             CustomerEvent {
                 event,
                 amount,
+                refunded,
                 currency,
                 state,
             }

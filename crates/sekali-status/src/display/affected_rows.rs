@@ -38,7 +38,7 @@ pub async fn affected_rows(
     };
 
     let mut affected = Vec::new();
-    for decision in decisions(history) {
+    for (decision, runs) in decisions(history) {
         let name = decision["effect"].as_str().unwrap_or_default();
         let target = match targets.iter().position(|target| target.effect == name) {
             Some(index) => targets.remove(index),
@@ -48,7 +48,10 @@ pub async fn affected_rows(
                 ..EffectTarget::default()
             },
         };
-        let outcome = outcome(decision, &target);
+        let mut outcome = outcome(decision, &target);
+        if runs > 1 {
+            outcome = format!("{outcome}; it has run {runs} times");
+        }
         affected.push(AffectedRows { target, outcome });
     }
 
@@ -86,28 +89,30 @@ async fn read_targets(store: &Store, source: &Source, seq: i64) -> Result<Vec<Ef
 }
 
 /// Returns the latest committed decision about each effect, unless an earlier one has applied it.
+/// Each comes with the number of attempts that have applied the effect.
 ///
 /// Example: an event writes `users`. An effect for `teams` is added, and the event is replayed.
 /// That attempt skips `users` and writes `teams`, and the event has now written both.
-fn decisions(history: &EventHistory) -> Vec<&Value> {
+fn decisions(history: &EventHistory) -> Vec<(&Value, usize)> {
     let committed = history
         .attempts
         .iter()
         .filter(|attempt| !is_unfinished(&attempt.status))
         .filter_map(|attempt| attempt.decisions.as_array());
 
-    let mut merged: Vec<&Value> = Vec::new();
+    let mut merged: Vec<(&Value, usize)> = Vec::new();
     for decisions in committed {
         // Effects may share a name, so each earlier decision is replaced at most once.
         let mut unmatched = Vec::from_iter(0..merged.len());
         for decision in decisions {
             let same_effect = unmatched
                 .iter()
-                .position(|index| merged[*index]["effect"] == decision["effect"]);
+                .position(|index| merged[*index].0["effect"] == decision["effect"]);
+            let runs = usize::from(decision["decision"] == "applied");
             match same_effect.map(|position| unmatched.remove(position)) {
-                None => merged.push(decision),
-                Some(index) if merged[index]["decision"] == "applied" => {}
-                Some(index) => merged[index] = decision,
+                None => merged.push((decision, runs)),
+                Some(index) if merged[index].1 > 0 => merged[index].1 += runs,
+                Some(index) => merged[index] = (decision, runs),
             }
         }
     }

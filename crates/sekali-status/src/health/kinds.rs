@@ -289,17 +289,17 @@ problems! {
             last five refused requests:\n\n\
             - `sekali verify --source SOURCE --rejected` explains why the last one was refused.\n\
             - `sekali refusals list` shows the ids of the kept requests.\n\
-            - `sekali refusals admit ID` verifies a kept request again with the corrected \
-            settings, and stores its event.\n\n\
+            - `sekali refusals admit --all` verifies them again with the corrected settings, and \
+            stores their events. Those that were not kept become `deliveries_lost`.\n\n\
             You can admit a request days later, because its signed timestamp is compared with the \
             time at which it arrived. If the sender has resent the event in the meantime, the \
             request counts as a duplicate.\n\n\
             If the source has `secrets_query`, check that the query's second column is the \
             provider's webhook secret, and that it is not encrypted.",
-        rule: "The problem lasts while the latest delivery had a wrong signature, and so did at \
-            least half of the last 20 deliveries within a day. For a new source, one wrong \
-            signature on the first delivery is enough. After 19 valid deliveries, it takes ten. \
-            The next valid delivery ends the problem.\n\n\
+        rule: "The problem lasts while the last five deliveries had a wrong signature, or the \
+            latest one and at least half of the last 20 within a day. For a new source, one wrong \
+            signature on the first delivery is enough. The next valid delivery ends the \
+            problem.\n\n\
             A source with `secrets_query` has another rule. The problem begins when requests of \
             three tenants are refused, and no request was accepted in the 15 minutes before those \
             refusals, or since. One refused tenant causes only a note.",
@@ -369,9 +369,9 @@ problems! {
         error_lists_items: true,
     }
     DeliveriesLost {
-        means: "Sekali answered 503 to a sender that does not retry, such as GitHub, so those \
-            webhooks are lost.",
-        reported_after: "the end of the outage",
+        means: "Sekali refused webhooks that may never come again. Either the source's secret was \
+            wrong, or Sekali answered 503 to a sender that does not retry, such as GitHub.",
+        reported_after: "the corrected secret, or the end of the outage",
         subject: Source,
         link: "/refusals?source={subject}#lost",
         remedy: "If the provider keeps a log of events, fetch the lost ones with `sekali reconcile \
@@ -384,7 +384,10 @@ problems! {
             The problem begins when the database is back, and lasts until you run one of the two \
             commands. During the outage, each node counts its 503 answers in memory, so a node \
             that is killed in that time reports no loss. Webhooks that were sent while no server \
-            ran are not counted either, and cause only a note for one day.",
+            ran are not counted either, and cause only a note for one day.\n\n\
+            Wrong signatures count when a start or a reload has made a kept request verify, so \
+            forgeries do not. Without a kept request to try, they count if `wrong_signatures` \
+            lasted until that start or reload.",
         button: Some("Mark as settled"),
     }
     PaymentUnhandled {

@@ -291,7 +291,7 @@ impl HealthFacts {
         };
 
         Some(HealthProblem {
-            error: cause.and(failure.error.clone()),
+            error: failure.error.clone(),
             ..HealthProblem::new(kind, id, depth.dead_letters, at, text).with_detail(detail)
         })
     }

@@ -201,16 +201,12 @@ impl HealthFacts {
     /// Reports the deliveries that an outage has lost, or may have lost.
     fn losses(&self, settings: &HealthSettings) -> Vec<DetectedProblem> {
         let mut findings = Vec::new();
-        for lost in self
-            .outages
-            .iter()
-            .filter(|outage| outage.kind == OutageKind::DeliveriesLost)
-        {
-            let has_log = settings
-                .sources
-                .iter()
-                .any(|source| source.id == lost.subject && source.has_log);
-            findings.push(lost_deliveries(lost, has_log).into());
+        let mut lost = Vec::from_iter(self.outages.iter().filter(|outage| outage.kind.is_loss()));
+        lost.sort_by_key(|outage| &outage.subject);
+        for of_source in lost.chunk_by(|one, next| one.subject == next.subject) {
+            let mut sources = settings.sources.iter();
+            let has_log = sources.any(|source| source.id == of_source[0].subject && source.has_log);
+            findings.extend(lost_deliveries(of_source, has_log).map(Into::into));
         }
 
         // While no server ran, nothing counted deliveries.
@@ -300,12 +296,27 @@ fn no_server(last: Option<&Node>, now_ms: i64) -> HealthProblem {
     HealthProblem::new(ProblemKind::NoServer, ALERTS, 0, at, text).with_detail(detail)
 }
 
-fn lost_deliveries(lost: &Outage, has_log: bool) -> HealthProblem {
+/// Describes a source's losses, if it has any.
+fn lost_deliveries(losses: &[&Outage], has_log: bool) -> Option<HealthProblem> {
+    let all = losses.iter().map(|&lost| lost.clone());
+    let lost = all.reduce(|one, other| Outage {
+        first_at: one.first_at.min(other.first_at),
+        last_at: one.last_at.max(other.last_at),
+        refused: one.refused + other.refused,
+        ..one
+    })?;
+
+    let describe = |lost: &&Outage| {
+        let count = deliveries(lost.refused);
+        match lost.kind {
+            OutageKind::SecretWrong => {
+                format!("refused {count} while its secret was wrong, and did not keep them")
+            }
+            _ => format!("answered 503 to {count}, and its sender does not retry"),
+        }
+    };
     let id = &lost.subject;
-    let text = format!(
-        "source {id} answered 503 to {}, and its sender does not retry",
-        deliveries(lost.refused)
-    );
+    let what = Vec::from_iter(losses.iter().map(describe)).join(". It also ");
     let remedy = if has_log {
         format!(
             "run `sekali reconcile {id} --fill --since {}`",
@@ -314,14 +325,10 @@ fn lost_deliveries(lost: &Outage, has_log: bool) -> HealthProblem {
     } else {
         format!("resend them from the provider's side, and then run `sekali refusals settle {id}`")
     };
-    HealthProblem::new(
-        ProblemKind::DeliveriesLost,
-        id,
-        lost.refused,
-        lost.last_at,
-        text,
-    )
-    .with_detail(format!("that happened {}; {remedy}", span(lost)))
+
+    let (kind, text) = (ProblemKind::DeliveriesLost, format!("source {id} {what}"));
+    let problem = HealthProblem::new(kind, id, lost.refused, lost.last_at, text);
+    Some(problem.with_detail(format!("that happened {}; {remedy}", span(&lost))))
 }
 
 /// Formats the time span of an outage, rounded outwards to whole seconds.

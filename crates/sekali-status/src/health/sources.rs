@@ -188,8 +188,10 @@ fn rejected(found: &RejectedDeliveries) -> HealthProblem {
 fn variants(id: &str, open: &AlertCondition, repeats: i64) -> HealthProblem {
     let (mut what, mut advice) = (Vec::new(), Vec::new());
     if open.count > repeats {
-        let ids = counted(open.count - repeats, "known event id");
-        what.push(format!("sent different content under {ids}"));
+        let bodies = counted(open.count - repeats, "variant");
+        what.push(format!(
+            "sent {bodies} with different content under a known event id"
+        ));
         advice.push(
             "only the content that arrived first was applied; accept or dismiss the \
             later content on the console's page Variants",

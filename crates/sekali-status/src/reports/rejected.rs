@@ -16,6 +16,10 @@ pub struct RejectedRow {
     pub at_ms: i64,
     /// Why it was refused.
     pub reason: String,
+    /// The id that its first event claims to have. Nothing has verified it.
+    pub event_id: Option<String>,
+    /// The type that its first event claims to have.
+    pub event_type: Option<String>,
     /// The HTTP method.
     pub method: String,
     /// The URL that the sender requested.
@@ -43,6 +47,7 @@ macro_rules! columns {
 fn read(row: &NamedRow<'_>) -> Result<RejectedRow, DbError> {
     Ok(from_row!(row => RejectedRow {
         id, source, at_ms, reason, method, url, headers, bytes,
+        event_id: None, event_type: None,
         body: row.get::<Option<Vec<u8>>>("body")?.unwrap_or_default(),
     }))
 }

@@ -11,7 +11,7 @@ use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction};
 use sekali_engine::store::row_keys::hash;
 
-use super::cursor::{WatchBatch, Watcher, follow};
+use super::cursor::{WatchBatch, Watcher, follow, read_cursor};
 use crate::customers::bodies::read_each_body;
 use crate::matching::addresses_in;
 
@@ -97,12 +97,6 @@ impl Watcher for AddressWatcher {
     }
 }
 
-async fn read_cursor(conn: &mut Conn<'_>) -> Result<i64> {
-    const READ: &str = "select last_id from webhook_cursors where name = ?";
-    let cursor = conn.query_value(READ, &[CURSOR.into()]).await;
-    Ok(cursor.step(STEP)?.unwrap_or(0))
-}
-
 /// Lists the events after the cursor, up to the first number that may still commit.
 struct NextSettled;
 
@@ -115,7 +109,7 @@ impl Transaction for NextSettled {
         const NEXT: &str =
             "select seq, received_at from webhook_inbox where seq > ? order by seq limit ?";
         const LAST: &str = "select seq from webhook_inbox order by seq desc limit 1";
-        let cursor = read_cursor(conn).await?;
+        let cursor = read_cursor(conn, CURSOR).await.step(STEP)?;
         let last = conn.query_value(LAST, &[]).await.step(STEP)?;
         let settled_ms = conn.now_ms().await.step(STEP)? - GAP_MS;
         let values = [cursor.into(), BATCH_LEN.into()];
@@ -148,7 +142,7 @@ impl Transaction for WithAddress {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const EVENTS: &str = "select seq from webhook_addresses where address_hash = ? and seq <= ? order by seq desc limit ?";
-        let cursor = read_cursor(conn).await?;
+        let cursor = read_cursor(conn, CURSOR).await.step(STEP)?;
         let values = [hash(&self.address).into(), cursor.into(), self.limit.into()];
         let seqs = conn.query_column(EVENTS, &values).await.step(Self::STEP)?;
         Ok((seqs, cursor))

@@ -5,7 +5,7 @@
 //! SQLite's writer stays free for deliveries. The price is that two nodes may read the same rows.
 //! Only the node that moves the cursor saves its result.
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 
@@ -65,22 +65,38 @@ impl<W: Watcher> Transaction for WatchBatch<W> {
     const STEP: &'static str = W::STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
-        if self.from == 0 {
-            let mut rows = ValueRows::with_capacity(2, 1);
-            rows.push([Value::Text(self.cursor), Value::Int(0)]);
-            conn.change(BulkWrite::insert(&NEW_CURSOR, rows))
-                .await
-                .step(W::STEP)?;
-        }
-
-        let values = [self.to.into(), self.cursor.into(), self.from.into()];
-        let has_moved = conn.execute(MOVE, &values).await.step(W::STEP)? > 0;
+        let moved = move_cursor(conn, self.cursor, self.from, self.to).await;
+        let has_moved = moved.step(W::STEP)?;
         if has_moved {
             W::save(conn, &self.changes).await?;
         }
         Ok(has_moved)
     }
+}
+
+/// Reads a cursor's position, which starts at 0.
+pub async fn read_cursor(conn: &mut Conn<'_>, name: &str) -> Result<i64, DbError> {
+    const READ: &str = "select last_id from webhook_cursors where name = ?";
+    Ok(conn.query_value(READ, &[name.into()]).await?.unwrap_or(0))
+}
+
+/// Moves a cursor. Returns `false` if another node has moved it away from `from`.
+pub async fn move_cursor(
+    conn: &mut Conn<'_>,
+    name: &str,
+    from: i64,
+    to: i64,
+) -> Result<bool, DbError> {
+    const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
+    if from == 0 {
+        let mut rows = ValueRows::with_capacity(2, 1);
+        rows.push([Value::Text(name), Value::Int(0)]);
+        conn.change(BulkWrite::insert(&NEW_CURSOR, rows)).await?;
+    }
+    Ok(conn
+        .execute(MOVE, &[to.into(), name.into(), from.into()])
+        .await?
+        > 0)
 }
 
 /// Keeps the rounds that are running from saving, so that they cannot overwrite an operator's

@@ -270,6 +270,10 @@ pub struct PayloadForm {
 pub struct ShownFields {
     /// What was paid, refunded or asked for.
     pub amount: Option<String>,
+    /// What was paid, if that may be less than `amount`, such as after a credit.
+    pub paid: Option<String>,
+    /// What went back. For a refund, it is the same field as `amount`.
+    pub refunded: Option<String>,
     /// The currency of the amount, unless [`Payloads::currencies`] has it.
     pub currency: Option<String>,
     /// The state, if the object has no `states` and the field is not named `status`.
@@ -455,6 +459,8 @@ mod tests {
                     .chain(object.values.keys())
                     .chain(object.incomplete_if.keys())
                     .chain(&object.shown.amount)
+                    .chain(&object.shown.paid)
+                    .chain(&object.shown.refunded)
                     .chain(&object.shown.currency)
                     .chain(&object.shown.state);
                 for named in object.aliases.values().chain([&object.id]).chain(others) {

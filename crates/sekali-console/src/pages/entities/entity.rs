@@ -22,7 +22,7 @@ use crate::pages::components::{
     at_or_dash, copyable, entity_page, facts, name, no_content, status, table, text,
 };
 use crate::pages::event_rows::{EVENT_HEAD, event_rows};
-use crate::pages::handler::{PageResult, query, render_page};
+use crate::pages::handler::{PageResult, known_query, query, render_page};
 use crate::problem::Problem;
 use crate::queries::EntityQuery;
 use crate::state::ConsoleState;
@@ -45,13 +45,11 @@ pub(in crate::pages) async fn show(
 }
 
 async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
-    let (cursor, fields): (Vec<_>, Vec<_>) = query(request)
-        .into_iter()
-        .partition(|(name, _)| name.starts_with("before"));
+    let fields = known_query::<EntityQuery>(request);
     if fields.iter().any(|(_, value)| value.contains('\0')) {
         return Err(Problem::invalid("an id cannot contain a NUL").into());
     }
-    let cursor: HistoryCursor = read(cursor)?;
+    let cursor: HistoryCursor = read(query(request))?;
     let wanted: EntityQuery = read(fields)?;
 
     let before = cursor.before_version.zip(cursor.before);

@@ -21,16 +21,13 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
     // If an applied event has messages, the timeline ends with their statuses and not with the
     // event's result.
     let ends_here = history.messages.is_empty() || event.status != Status::Processed.code();
+    let is_admitted = history.attempts.iter().any(AttemptRow::is_admission);
     html! {
         ol.timeline {
-            li.good {
-                p { strong { "Received" } (origin_mark(event)) " " (at(event.received_at)) }
-                @if let Some(first) = history.deliveries.first().filter(|_| event.origin == EventOrigin::Webhook) {
-                    p.about { "Answered " (first.http_status) " in " (micros(first.duration_us)) }
-                }
-                @if event.origin == EventOrigin::Reconciled {
-                    p.about { "Its webhook had not come. Sekali found the event in the provider's log." }
-                }
+            @if let Some(first) = history.deliveries.first().filter(|_| is_admitted) {
+                li.odd { p { strong { "Refused" } " " (at(first.received_at)) } p.about { "Answered " (first.http_status) ", and kept" } }
+            } @else {
+                (arrival(history))
             }
             @for row in &history.attempts { (attempt(row, event.received_at)) }
             @if ends_here {
@@ -39,6 +36,21 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
                 }
             }
             @for row in &history.messages { (message(history, row)) }
+        }
+    }
+}
+
+fn arrival(history: &EventHistory) -> Markup {
+    let event = &history.event;
+    html! {
+        li.good {
+            p { strong { "Received" } (origin_mark(event)) " " (at(event.received_at)) }
+            @if let Some(first) = history.deliveries.first().filter(|_| event.origin == EventOrigin::Webhook) {
+                p.about { "Answered " (first.http_status) " in " (micros(first.duration_us)) }
+            }
+            @if event.origin == EventOrigin::Reconciled {
+                p.about { "Its webhook had not come. Sekali found the event in the provider's log." }
+            }
         }
     }
 }

@@ -23,9 +23,13 @@ const AGES: [(&str, &str); 5] = [
 ];
 
 /// Drops the blank fields of the form, and a menu's value if the field of the same name has one.
+/// It trims the others, since a pasted id often has a space at its end.
 pub(super) fn in_use(fields: Vec<(String, String)>) -> Vec<(String, String)> {
     let mut used: Vec<(String, String)> = Vec::new();
-    for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_empty()) {
+    let trimmed = fields
+        .into_iter()
+        .map(|(name, value)| (name, value.trim().to_owned()));
+    for (name, value) in trimmed.filter(|(_, value)| !value.is_empty()) {
         used.retain(|(earlier, _)| *earlier != name);
         used.push((name, value));
     }

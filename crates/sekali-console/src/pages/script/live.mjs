@@ -1,8 +1,8 @@
 // Keeps the verdict, the tabs' counts and each element with data-refresh="SECONDS" current.
-// A hidden tab asks for nothing.
+// What cannot be replaced says that it is out of date. A hidden tab asks for nothing.
 
-import { all, copyResult, currentAddress, isInUse, load, replace, setText, updateTimes } from "./page.mjs";
-import { panel, panelAddress, updateRow } from "./panel.mjs";
+import { all, copyResult, create, currentAddress, isInUse, load, replace, setText, updateTimes, wording } from "./page.mjs";
+import { findOpenEvent, panel, panelAddress, updateRow } from "./panel.mjs";
 
 const VERDICT_SECONDS = 5;
 const TICK_MS = 500;
@@ -13,6 +13,8 @@ let updatedAt = Date.now();
 let pointerMovedAt = 0;
 /** Why the page is not current, if it is not. */
 let trouble = "";
+/** Whether the page refreshes itself, or did until it reached its final state. */
+let hasRefreshed = false;
 
 document.addEventListener("pointermove", ({ target }) => {
   if (target instanceof Element && target.closest("#events")) pointerMovedAt = Date.now();
@@ -22,8 +24,34 @@ document.addEventListener("pointermove", ({ target }) => {
 const rowsBySeq = (list) => new Map(all("[data-seq]", list).map((link) => [Number(link.dataset.seq), link.closest("tr")]));
 
 /**
+ * Keeps the rows of the list in place, and updates their results.
+ * Returns the text of the link to the current list, or nothing if this is it.
+ * @type {(old: HTMLElement, newer: HTMLElement) => string}
+ */
+const updateInPlace = (old, newer) => {
+  const [oldRows, newerRows] = [rowsBySeq(old), rowsBySeq(newer)];
+  const hasOlder = newer.querySelector("[rel=next]") !== null;
+  const [top, bottom] = [Math.max(0, ...oldRows.keys()), hasOlder ? Math.min(...newerRows.keys()) : 0];
+
+  for (const [seq, row] of oldRows) {
+    const twin = newerRows.get(seq);
+    if (row && twin) copyResult(twin, row);
+    // It no longer matches the filter, so whatever its row says is wrong.
+    const hasLeft = !twin && seq >= bottom;
+    row?.classList.toggle("outdated", hasLeft);
+    const isOpen = row?.querySelector("[aria-current]");
+    if (hasLeft && !isOpen) row?.querySelector(".status")?.replaceWith(create("span", { className: "status quiet" }, "changed"));
+  }
+
+  const arrived = [...newerRows.keys()].filter((seq) => seq > top).length;
+  const more = arrived === newerRows.size && hasOlder ? "+" : "";
+  if (arrived > 0) return `${arrived}${more} new event${arrived === 1 ? "" : "s"}`;
+  return [...oldRows.keys()].join() === [...newerRows.keys()].join() ? "" : "This list is out of date. Refresh";
+};
+
+/**
  * Shows the newest events. While the user reads the list or aims at a row, no row moves, and a link
- * counts the new ones instead.
+ * says what has changed instead.
  * @type {(old: HTMLElement, newer: HTMLElement) => void}
  */
 const updateEvents = (old, newer) => {
@@ -32,22 +60,22 @@ const updateEvents = (old, newer) => {
   const isScrolled = old.getBoundingClientRect().top < 0;
   const mustStayStill = panel.isConnected || isScrolled || Date.now() - pointerMovedAt < POINTER_REST_MS || isInUse(old);
 
-  let waiting = 0;
-  if (hasSameRows || mustStayStill) {
-    for (const [seq, row] of newerRows) {
-      const twin = oldRows.get(seq);
-      if (row && twin) copyResult(row, twin);
-      else waiting++;
-    }
-  } else {
-    for (const [seq, row] of newerRows) row?.classList.toggle("new", !oldRows.has(seq));
-    replace(old, newer);
+  const [actions, newerActions] = [all("#list-actions")[0], newer.ownerDocument.getElementById("list-actions")];
+  if (actions && newerActions && wording(actions) !== wording(newerActions)) {
+    if (mustStayStill || isInUse(actions)) actions.classList.add("outdated");
+    else replace(actions, newerActions);
   }
 
-  const more = waiting === newerRows.size && newer.querySelector("[rel=next]") ? "+" : "";
+  let notice = "";
+  if (hasSameRows || mustStayStill) {
+    notice = updateInPlace(old, newer);
+  } else {
+    for (const [seq, row] of newerRows) row?.classList.toggle("new", seq > Math.max(0, ...oldRows.keys()));
+    replace(old, newer);
+  }
   for (const link of all("#new-events")) {
-    setText(link, `${waiting}${more} new event${waiting === 1 ? "" : "s"}`);
-    link.hidden = waiting === 0;
+    setText(link, notice);
+    link.hidden = notice === "";
   }
 };
 
@@ -63,8 +91,22 @@ const updateRegions = (root, page) => {
       return;
     }
     if (old.id === "events") updateEvents(old, newer);
-    else if (!isInUse(old)) replace(old, newer);
+    else if (isInUse(old)) old.classList.toggle("outdated", wording(old) !== wording(newer));
+    else replace(old, newer);
   }
+  findOpenEvent();
+};
+
+/** Returns what the header says about problems. @type {() => string} */
+const problems = () => all('#verdict p, header [data-count="/failures"]').map(wording).join();
+const problemsAtLoad = problems();
+
+/** Tells the user if a page that does not refresh itself has been overtaken. @type {() => void} */
+const warnIfOutdated = () => {
+  const hasUnfinished = document.querySelector('main .status:is([title="waiting"], [title="retrying"])');
+  if (document.querySelector("#outdated") || !(hasUnfinished || problems() !== problemsAtLoad)) return;
+  const reload = create("button", { className: "primary", onclick: () => location.reload() }, "This page may be out of date. Reload");
+  document.body.append(create("div", { id: "outdated", role: "status" }, reload));
 };
 
 /** @type {(page: Document) => void} */
@@ -83,12 +125,15 @@ const updateHeader = (page) => {
  */
 const refresh = async () => {
   const address = currentAddress();
-  const { page, path, isOk } = await load(document.querySelector("main [data-refresh]") ? address : "/verdict");
+  const live = all("main [data-refresh]")[0];
+  const { page, path, isOk } = await load(live ? (live.dataset.from ?? address) : "/verdict");
   if (path === "/login") return "logged out";
   if (!isOk) return "connection lost";
   updateHeader(page);
+  hasRefreshed ||= live !== undefined;
   // A filter may have changed meanwhile.
   if (address === currentAddress()) for (const main of all("main")) updateRegions(main, page);
+  if (!hasRefreshed) warnIfOutdated();
 
   const event = panelAddress();
   const region = panel.querySelector("[data-refresh]");

@@ -7,6 +7,13 @@ const TIMEOUT_MS = 8000;
 /** @type {(selector: string, root?: ParentNode) => HTMLElement[]} */
 export const all = (selector, root = document) => [...root.querySelectorAll(selector)].filter((one) => one instanceof HTMLElement);
 
+/** @type {<Tag extends keyof HTMLElementTagNameMap>(tag: Tag, properties: object, ...children: (Node | string)[]) => HTMLElementTagNameMap[Tag]} */
+export const create = (tag, properties, ...children) => {
+  const element = Object.assign(document.createElement(tag), properties);
+  element.append(...children);
+  return element;
+};
+
 /** @type {(element: Element, text: string) => void} */
 export const setText = (element, text) => {
   if (element.textContent !== text) element.textContent = text;
@@ -23,10 +30,13 @@ export const isPlainClick = (event) => !(event.button || event.ctrlKey || event.
 
 /**
  * Returns whether a key is a shortcut, and not part of what the user types.
+ * A menu keeps the focus after a choice, so it leaves the letters to the shortcuts.
  * @type {(event: KeyboardEvent) => boolean}
  */
-export const isShortcut = (event) =>
-  !(event.ctrlKey || event.metaKey || event.altKey || document.activeElement?.matches("input, select, textarea"));
+export const isShortcut = (event) => {
+  const takesKey = event.key.startsWith("Arrow") ? "input, select" : "input:not([type=checkbox])";
+  return !(event.ctrlKey || event.metaKey || event.altKey || document.activeElement?.matches(takesKey));
+};
 
 /**
  * Fetches a page of the console.
@@ -80,6 +90,10 @@ const copyButton = (element) => {
   return button;
 };
 
+/** @type {(at: Date, hasWeekday: boolean) => string} */
+const clock = (at, hasWeekday) =>
+  at.toLocaleString([], { weekday: hasWeekday ? "short" : undefined, hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+
 /**
  * Adds copy buttons and local times.
  * @type {(root: ParentNode) => void}
@@ -88,9 +102,12 @@ export const enhance = (root) => {
   for (const element of all("[data-copy]", root)) element.after(copyButton(element));
   for (const time of root.querySelectorAll("time")) {
     const at = new Date(time.dateTime);
-    const weekday = time.matches(".weekday") ? "short" : undefined;
     time.title = `${time.dateTime} (UTC)\n${at.toLocaleString()} (local)`;
-    if (time.matches(".clock")) setText(time, at.toLocaleString([], { weekday, hour: "2-digit", minute: "2-digit", hourCycle: "h23" }));
+    if (time.matches(".clock")) setText(time, clock(at, time.matches(".weekday")));
+  }
+  for (const tooltip of root.querySelectorAll(".chart title")) {
+    const local = clock(new Date(tooltip.getAttribute("data-at") ?? ""), Boolean(tooltip.closest(".chart")?.querySelector(".weekday")));
+    setText(tooltip, tooltip.textContent.replace(/^.* UTC/, local));
   }
   updateTimes(root);
 };
@@ -102,8 +119,18 @@ export const enhance = (root) => {
 export const isInUse = (element) => {
   const selection = getSelection();
   const isSelected = selection?.type === "Range" && selection.containsNode(element, true);
-  const isTyping = [...element.querySelectorAll("input")].some((input) => input.value !== input.defaultValue);
-  return isSelected || isTyping || element.querySelector("form :focus") !== null;
+  const isTyping = [...element.querySelectorAll("input")].some((input) => input.value !== input.defaultValue || input.checked !== input.defaultChecked);
+  return isSelected || isTyping || element.querySelector("form :focus, details[open] form") !== null;
+};
+
+/**
+ * Returns what an element says, without its times and charts, which change by themselves.
+ * @type {(element: Element) => string}
+ */
+export const wording = (element) => {
+  const copy = /** @type {Element} */ (element.cloneNode(true));
+  for (const part of copy.querySelectorAll("time, svg, .copy, #updated, [data-added]")) part.remove();
+  return copy.textContent;
 };
 
 /**

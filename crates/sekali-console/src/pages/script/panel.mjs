@@ -1,18 +1,12 @@
 // Opens an event beside the list that links to it.
 // The URL's fragment names the event, so a reload or Back shows it again.
 
-import { all, copyResult, currentAddress, enhance, isPlainClick, isShortcut, load, noAnswer, replace } from "./page.mjs";
+import { all, copyResult, create, currentAddress, enhance, isPlainClick, isShortcut, load, noAnswer, replace } from "./page.mjs";
+import { linkPreviousPage, rememberPage } from "./paging.mjs";
 
 const EVENT_PATH = /^\/events\/(\d+)$/;
 /** On a screen this narrow, the panel covers the list. The style sheet has the same width. */
 const narrowScreen = matchMedia("(max-width: 58rem)");
-
-/** @type {<Tag extends keyof HTMLElementTagNameMap>(tag: Tag, properties: object, ...children: (Node | string)[]) => HTMLElementTagNameMap[Tag]} */
-const create = (tag, properties, ...children) => {
-  const element = Object.assign(document.createElement(tag), properties);
-  element.append(...children);
-  return element;
-};
 
 /** @type {(label: string, key: string, onclick: () => void) => HTMLButtonElement} */
 const button = (label, key, onclick) => create("button", { type: "button", onclick }, `${label} `, create("kbd", {}, key));
@@ -46,24 +40,37 @@ const listedLinks = () => {
   return links.some((link) => link.dataset.seq) ? links.filter((link) => link.dataset.seq) : links;
 };
 
+/** @type {(path: string) => number} */
+const seqOf = (path) => Number(path.match(EVENT_PATH)?.[1]);
+
 /**
  * Returns the nearest link to another event in the same table.
+ * If the open event has left the list, its number tells where it was.
  * @type {(offset: number) => HTMLAnchorElement | undefined}
  */
 const neighbour = (offset) => {
-  const links = eventLinks(current?.closest("table"));
+  const isListed = current?.isConnected && current.closest("table");
+  const links = isListed ? eventLinks(current?.closest("table")) : listedLinks();
   if (offset < 0) links.reverse();
-  return current && links.slice(links.indexOf(current)).find((link) => link.pathname !== current?.pathname);
+  if (current && isListed) return links.slice(links.indexOf(current)).find((link) => link.pathname !== current?.pathname);
+  return links.find((link) => (seqOf(panelAddress()) - seqOf(link.pathname)) * offset > 0);
 };
 
 /**
- * Returns the link to the next page of the list.
+ * Returns the link to the next or the previous page of the list.
  * It is in the element after the table.
- * @type {() => HTMLAnchorElement | undefined}
+ * @type {(offset: number) => HTMLAnchorElement | undefined}
  */
-const nextPage = () => {
-  const link = current?.closest(".scroll")?.nextElementSibling?.querySelector("a[rel=next]");
+const otherPage = (offset) => {
+  const pager = (current?.isConnected ? current : listedLinks()[0])?.closest(".scroll")?.nextElementSibling;
+  const link = offset > 0 ? pager?.querySelector("[rel=next]") : (pager?.querySelector("[rel=prev]") ?? pager?.querySelector("[rel=first]"));
   return link instanceof HTMLAnchorElement ? link : undefined;
+};
+
+/** @type {() => void} */
+const updateButtons = () => {
+  previous.disabled = !neighbour(-1) && !otherPage(-1);
+  next.disabled = !neighbour(1) && !otherPage(1);
 };
 
 /** @type {(link: HTMLAnchorElement | undefined) => void} */
@@ -71,13 +78,14 @@ const select = (link) => {
   current?.removeAttribute("aria-current");
   current = link;
   current?.setAttribute("aria-current", "true");
-  previous.disabled = !neighbour(-1);
-  // If the open event is not in the list, the next one is the list's first.
-  next.disabled = !neighbour(1) && !nextPage() && (current !== undefined || listedLinks().length === 0);
+  updateButtons();
 };
 
 /** Marks the open event in the list, after the list was replaced. @type {() => void} */
-export const findOpenEvent = () => select(listedLinks().find((link) => link.pathname === panelAddress()));
+export const findOpenEvent = () => {
+  linkPreviousPage();
+  select(listedLinks().find((link) => link.pathname === panelAddress()));
+};
 
 /** Returns the fragment that names the open event. @type {() => string} */
 const fragment = () => pageLink.pathname.replace(EVENT_PATH, "#event-$1");
@@ -122,7 +130,6 @@ const show = async (address, options) => {
 
 /** @type {(address: string, link?: HTMLAnchorElement) => void} */
 const open = (address, link) => {
-  select(link);
   pageLink.href = address;
   // A panel that covers the list looks like a page, so Back must lead to the list.
   const isNewPage = narrowScreen.matches && !location.hash.startsWith("#event-");
@@ -130,6 +137,7 @@ const open = (address, link) => {
   else history.replaceState(history.state, "", fragment());
 
   if (!panel.isConnected) document.body.append(panel);
+  select(link);
   updateCover();
   show(address);
 };
@@ -152,10 +160,18 @@ const startingLink = () => {
 
 /** @type {(offset: number) => void} */
 const step = (offset) => {
-  const link = current?.closest("table") ? neighbour(offset) : startingLink();
-  const older = nextPage();
-  if (!link && older && offset > 0) location.assign(`${older.pathname}${older.search}#event-first`);
-  else moveTo(link);
+  // A link outside of the list, such as a group's sample, has no place in it.
+  const isInList = panel.isConnected && (!current?.isConnected || current.closest("table"));
+  const link = isInList ? neighbour(offset) : startingLink();
+  const page = otherPage(offset);
+  if (link || !page || !isInList) {
+    moveTo(link);
+  } else if (offset > 0) {
+    rememberPage(page);
+    location.assign(`${page.pathname}${page.search}#event-first`);
+  } else {
+    location.assign(`${page.pathname}${page.search}#event-above-${seqOf(panelAddress())}`);
+  }
 };
 
 /** Fetches the list again, with its counts and buttons. @type {() => Promise<void>} */
@@ -208,17 +224,40 @@ const close = () => {
   }
 };
 
+/** Returns the path of the event that the URL's fragment names. @type {() => string | undefined} */
+const namedEvent = () => {
+  const [, above, seq] = location.hash.match(/^#event-(above-)?(\d+)$/) ?? [];
+  const paths = listedLinks().map((link) => link.pathname);
+  if (location.hash === "#event-first") return paths[0];
+  if (above) return paths.findLast((path) => seqOf(path) > Number(seq)) ?? paths.at(-1);
+  return seq && `/events/${seq}`;
+};
+
 /** Opens the event that the URL names, or else closes the panel. @type {() => void} */
 const followUrl = () => {
-  const named = location.hash.match(/^#event-(\d+|first)$/)?.[1];
-  const path = named === "first" ? listedLinks()[0]?.pathname : named && `/events/${named}`;
+  const path = namedEvent();
   if (!path) {
     keepInView(current);
     hide();
     return;
   }
-  const link = listedLinks().find((one) => one.pathname === path);
-  link?.closest("tr")?.scrollIntoView({ block: "nearest" });
+
+  // New events may have pushed it off the page. Then the list starts at it instead.
+  const links = listedLinks();
+  const isFurtherDown = location.pathname === "/events" && otherPage(1) && seqOf(path) < seqOf(links.at(-1)?.pathname ?? "");
+  const moved = new URL(location.href);
+  moved.searchParams.delete("after");
+  moved.searchParams.set("before", String(seqOf(path) + 1));
+  if (isFurtherDown && moved.search !== location.search) {
+    location.replace(moved);
+    return;
+  }
+
+  const link = links.find((one) => one.pathname === path);
+  const showRow = () => link?.closest("tr")?.scrollIntoView({ block: "nearest" });
+  showRow();
+  // After a reload, the browser returns to where the row used to be.
+  addEventListener("pageshow", () => setTimeout(showRow), { once: true });
   // This leaves out the link's query, so that a reload does not open the body again.
   open(path, link);
 };
@@ -243,6 +282,10 @@ const onClick = (event) => {
 
 /** @type {(event: KeyboardEvent) => void} */
 const onKey = (event) => {
+  if (event.key === "Escape" && document.activeElement?.matches("input, select")) {
+    all(":focus")[0]?.blur();
+    return;
+  }
   if (!isShortcut(event)) return;
   if (event.key === "Escape") close();
 
@@ -272,5 +315,7 @@ if (document.querySelector("#verdict") && !EVENT_PATH.test(location.pathname)) {
   panel.addEventListener("submit", onSubmit);
   narrowScreen.addEventListener("change", updateCover);
   addEventListener("popstate", followUrl);
+  for (const hint of all("#keys")) hint.hidden = false;
+  linkPreviousPage();
   followUrl();
 }

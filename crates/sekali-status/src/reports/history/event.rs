@@ -7,7 +7,7 @@ use sekali_engine::store::payloads::StoredBody;
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
 use sekali_model::facts::EventOrigin;
-use sekali_model::reason::Status;
+use sekali_model::reason::{Reason, Status};
 use sekali_sources::{NOTICE_TYPE, Notice};
 use serde::Serialize;
 
@@ -88,6 +88,24 @@ pub struct EventHistory {
     /// What it announces, if it is a notice.
     #[serde(skip)]
     pub notice: Option<Notice>,
+}
+
+impl AttemptRow {
+    /// Returns whether it records that an operator has admitted a refused request.
+    /// Its duration is then the time for which the request was kept.
+    pub fn is_admission(&self) -> bool {
+        self.reason.as_deref() == Some(Reason::AdmittedByOperator.code())
+    }
+}
+
+/// Gives the delivery of an admitted request the time and the answer that its sender saw.
+fn restore_refusal(deliveries: &mut [DeliveryRow], attempts: &[AttemptRow]) {
+    let admission = attempts.iter().find(|attempt| attempt.is_admission());
+    if let Some((first, admission)) = deliveries.first_mut().zip(admission) {
+        first.received_at = admission.started_at - admission.duration_us / 1000;
+        first.http_status = 401;
+        first.reason.clone_from(&admission.reason);
+    }
 }
 
 impl EventHistory {
@@ -171,7 +189,7 @@ impl Transaction for ShowEvent {
             .step(Self::STEP)?
             .unwrap_or_default();
 
-        let deliveries = conn
+        let mut deliveries = conn
             .query(DELIVERIES, &seq, delivery_row)
             .await
             .step(Self::STEP)?;
@@ -183,6 +201,7 @@ impl Transaction for ShowEvent {
             .query(ATTEMPTS, &seq, attempt_row)
             .await
             .step(Self::STEP)?;
+        restore_refusal(&mut deliveries, &attempts);
         let messages = of_event(conn, event.seq).await.step(Self::STEP)?;
         let sends = sends_of_event(conn, event.seq).await.step(Self::STEP)?;
 

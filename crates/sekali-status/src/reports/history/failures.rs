@@ -7,6 +7,7 @@ use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_engine::store::IS_OVERTAKEN;
 use sekali_engine::store::details;
+use sekali_engine::store::row_keys::hash;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Detail, Reason, Status};
 
@@ -59,6 +60,8 @@ impl FailedPart {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FailureGroup {
+    /// Names the group whichever events are in it, without telling its error.
+    pub key: u32,
     /// The source's stable id.
     pub source: String,
     /// What failed.
@@ -160,6 +163,7 @@ impl GroupFailures {
             });
             let reason: Option<String> = row.get("status_reason")?;
             Ok(FailureGroup {
+                key: 0,
                 source: row.get("source")?,
                 part: match reason.as_deref().and_then(Reason::from_code) {
                     Some(
@@ -207,6 +211,7 @@ impl GroupFailures {
                     Some(Reason::HandlerFailed | Reason::MessageRefused | Reason::WaitingForRow)
                 );
             Ok(FailureGroup {
+                key: 0,
                 source: row.get::<Option<String>>("source")?.unwrap_or_default(),
                 part: if has_reached_handlers {
                     FailedPart::Handler(row.get("destination")?)
@@ -268,10 +273,11 @@ fn merged(failures: Vec<FailureGroup>) -> Vec<FailureGroup> {
             (failure.reason.clone(), failure.detail),
             (handler.map(str::to_owned), error_pattern(error)),
         );
+        let key = hash(&format!("{cause:?}")) as u32;
         groups
             .entry(cause)
             .and_modify(|group| group.events.extend(&failure.events))
-            .or_insert(failure);
+            .or_insert(FailureGroup { key, ..failure });
     }
     let mut groups: Vec<FailureGroup> = groups.into_values().collect();
     for group in &mut groups {

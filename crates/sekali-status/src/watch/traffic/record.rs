@@ -11,7 +11,7 @@ use sekali_db::{Conn, Kind, Store, Transaction, Value};
 
 use super::{AUDIT_TABLES, AuditTable, Bucket, HOUR_MS, MinuteCount, Series, Traffic};
 use crate::reports::{ReadClock, ReadDepth};
-use crate::watch::cursor::{WatchBatch, Watcher, follow};
+use crate::watch::cursor::{WatchBatch, Watcher, follow, read_cursor};
 
 const STEP: &str = "sum up the traffic";
 /// The most ids that one statement sums up.
@@ -112,13 +112,8 @@ impl Transaction for ReadTrafficBatch {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const CURSOR: &str = "select last_id from webhook_cursors where name = ?";
         let table = self.table;
-        let old_cursor = conn
-            .query_value::<i64>(CURSOR, &[table.name.into()])
-            .await
-            .step(STEP)?
-            .unwrap_or(0);
+        let old_cursor = read_cursor(conn, table.name).await.step(STEP)?;
         let (after, table_end) = table.unread(conn, old_cursor).await?;
         let new_cursor = self.settled.min(table_end).clamp(after, after + BATCH_LEN);
         let counts = AddCounts(table.count(conn, after, new_cursor).await?);
