@@ -147,10 +147,7 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
 struct NoInput {}
 
 async fn status(call: ApiCall<NoInput>) -> ApiResult<Verdict> {
-    let mut health = Health::read_all(&call.console.store, &call.console.settings.health).await?;
-    let audience = call.console.audience(&call.actor.person);
-    audience.redact_health(&mut health);
-    Ok(health.verdict())
+    Ok(call.console.health(&call.actor.person).await?.verdict())
 }
 
 async fn overview(call: ApiCall<NoInput>) -> ApiResult<Overview> {

@@ -8,6 +8,7 @@ use sekali_access::tokens::{new_secret, secret_hash};
 use sekali_access::{CloseSession, Credential, FindPerson, OpenSession, Person};
 use sekali_model::reason::Role;
 use sekali_status::display::redact::Audience;
+use sekali_status::health::Health;
 use sha2::{Digest as _, Sha256};
 
 use super::problem::Problem;
@@ -88,6 +89,15 @@ impl ConsoleState {
             private: self.settings.private.clone(),
             sees_content: person.reads_bodies,
         }
+    }
+
+    /// Reads the problems, as far as a user may see them.
+    pub(super) async fn health(&self, person: &Person) -> Result<Health, Problem> {
+        let mut health = Health::read_all(&self.store, &self.settings.health).await?;
+        if !person.reads_bodies {
+            health.remove_errors();
+        }
+        Ok(health)
     }
 
     /// Authenticates a request by its bearer token.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_status::watch::addresses::FORGET_ADDRESSES;
+use sekali_status::customers::addresses::FORGET_ADDRESSES;
 
 /// Retention periods in milliseconds. `None` means forever.
 #[derive(Clone, Copy, Debug)]

@@ -27,6 +27,7 @@ use crate::display::body::without_private;
 use crate::display::redact::Audience;
 use crate::reports::EventHistory;
 
+pub mod addresses;
 pub mod bodies;
 mod index;
 mod search;

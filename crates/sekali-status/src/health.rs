@@ -285,6 +285,15 @@ pub struct Health {
 }
 
 impl Health {
+    /// Removes the errors that may quote a body, for a viewer. Lists of ids or types stay.
+    pub fn remove_errors(&mut self) {
+        for problem in &mut self.problems {
+            if !problem.kind.spec().error_lists_items {
+                problem.error = None;
+            }
+        }
+    }
+
     /// Reads the problems, as if no alert were active.
     ///
     /// The future is boxed, because it is large and every page of the console awaits it.

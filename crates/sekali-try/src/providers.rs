@@ -580,7 +580,7 @@ fn delivery(preset: &Preset) -> [ProviderLine; 7] {
         ),
         ("limits", sublist(&preset.limits)),
         (
-            "to hide personal fields in the console and in exports, copy this into `[admin]`",
+            "to hide personal fields from operators and in exports, copy this into `[admin]`",
             private_setting(preset),
         ),
     ]

@@ -123,11 +123,10 @@ pub(super) async fn render_with_health(
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    let health = Health::read_all(&console.store, &console.settings.health);
+    let health = console.health(&visitor.person);
     let (health, tabs) = tokio::join!(health, tabs(console, title));
     match health {
-        Ok(mut health) => {
-            console.audience(&visitor.person).redact_health(&mut health);
+        Ok(health) => {
             let main = render(&visitor, &health).await;
             respond(&visitor, Some(&health), &tabs, main)
         }

@@ -76,7 +76,7 @@ impl Config {
         self.written_private().unwrap_or_default()
     }
 
-    /// Returns `None` if the file has no such list, so that the presets decide about `hide_private`.
+    /// Returns `None` if the file has no such list. The presets then decide about `hide_private`.
     pub(super) fn written_private(&self) -> Option<&[Pointer]> {
         self.admin.as_ref()?.private.as_deref()
     }

@@ -7,10 +7,10 @@ use sekali_db::error::Result;
 use sekali_model::error::chain;
 use sekali_repair::refusals::record_owed;
 use sekali_sources::Sources;
+use sekali_status::customers::addresses::index_addresses;
 use sekali_status::findings::rows::RowWatch;
 use sekali_status::idle::IdleWatch;
 use sekali_status::incidents::disagreements::watch_nodes;
-use sekali_status::watch::addresses::index_addresses;
 use sekali_status::watch::event_types::count_event_types;
 use sekali_status::watch::fields::watch_fields;
 use sekali_status::watch::traffic::TrafficRecorder;
@@ -36,8 +36,8 @@ struct Unrecorded {
     has_young_difference: bool,
 }
 
-/// Records until the future is dropped.
-pub(super) async fn record(store: Store, sources: Sources, config: Config) {
+/// Records until the future is dropped. `loaded_at_ms` is when the configuration came into use.
+pub(super) async fn record(store: Store, sources: Sources, config: Config, loaded_at_ms: i64) {
     let interval = config
         .alerts
         .as_ref()
@@ -45,7 +45,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
     let mut recorder = TrafficRecorder::default();
     let mut rows = config.health().row_watches();
     let mut idle = IdleWatch::default();
-    let mut loaded_at_ms = Some(store.clock().now_ms());
+    let mut loaded_at_ms = Some(loaded_at_ms);
     loop {
         if idle.can_skip_round(&store).await {
             tokio::time::sleep(interval).await;

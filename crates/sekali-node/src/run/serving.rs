@@ -347,6 +347,7 @@ fn spawn_background_tasks(
         }));
     }
 
+    let loaded_at_ms = process.store.clock().now_ms();
     tasks.push(supervisor.spawn(
         "history",
         (
@@ -354,7 +355,7 @@ fn spawn_background_tasks(
             engine.sources().clone(),
             config.clone(),
         ),
-        |(store, sources, config)| history::record(store, sources, config),
+        move |(store, sources, config)| history::record(store, sources, config, loaded_at_ms),
     ));
 
     tasks.extend(schedules.into_iter().map(|schedule| {

@@ -165,7 +165,7 @@ impl Transaction for ReadLastRefusals {
             below = last.id;
 
             for (is_checked, delivery) in page {
-                if is_checked && delivery.received_at <= self.before_ms {
+                if is_checked && delivery.received_at < self.before_ms {
                     checked.push(delivery);
                     let sample = checked.last_chunk::<SAMPLE_SIZE>();
                     if sample.is_some_and(|sample| sample.iter().all(|one| !one.is_wrong)) {

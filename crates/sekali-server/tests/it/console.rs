@@ -7,6 +7,7 @@ use crate::support::{Connection, ORDERS, Reply, Server, Start, eventually, hook,
 mod api;
 mod audit;
 mod browser;
+mod browser_repairs;
 mod bulk;
 mod cross_site;
 mod customers;
@@ -25,12 +26,13 @@ mod search;
 mod secrets;
 mod stalls;
 mod support;
+mod viewer;
 
 // The space before `listen` keeps `Start` from removing that line.
 const ADMIN: &str =
     "\n[admin]\n# accept: ignored_key\n listen = \"127.0.0.1:0\"\nprivate = [\"/status\"]\n";
 
-/// A viewer who is logged in to the console of any server.
+/// A viewer who may read bodies, and is logged in to the console of any server.
 pub(crate) struct Visit {
     address: String,
     cookie: String,
@@ -40,7 +42,7 @@ impl Visit {
     pub(crate) fn of(server: &Server) -> Self {
         let address = server.admin_address();
         let name = format!("viewer{}", fastrand::u32(..));
-        let made = server.run(&["token", "create", &name, "--role", "viewer"]);
+        let made = server.run(&["token", "create", &name, "--bodies"]);
         let form = format!("token={}", String::from_utf8(made.stdout).unwrap().trim());
         let reply = Connection::open(&address).ask("POST /login", &[], &form);
         let cookie = reply.header("set-cookie").unwrap().split(';').next();
@@ -78,8 +80,12 @@ impl Console {
         Self { server, address }
     }
 
+    /// Creates a token. The role `reader` stands for a viewer who may read bodies.
     fn token(&self, name: &str, role: &str) -> String {
-        let made = self.server.run(&["token", "create", name, "--role", role]);
+        let made = match role {
+            "reader" => self.server.run(&["token", "create", name, "--bodies"]),
+            _ => self.server.run(&["token", "create", name, "--role", role]),
+        };
         assert!(made.status.success());
         String::from_utf8(made.stdout).unwrap().trim().to_owned()
     }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Shop, Start, TestStore, hook};
 
+mod refusals;
 mod replays;
 mod variants;
 

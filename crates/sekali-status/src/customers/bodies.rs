@@ -248,7 +248,7 @@ impl BodyScan {
 }
 
 /// Passes each of these events to `find`, and collects what that returns.
-pub(crate) async fn read_each_body<T: Send + 'static>(
+pub(super) async fn read_each_body<T: Send + 'static>(
     store: &Store,
     mut seqs: &[i64],
     find: impl Fn(&EventBody) -> Option<T> + Send + Sync + 'static,

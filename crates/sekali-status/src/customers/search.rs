@@ -7,12 +7,12 @@ use sekali_db::error::Result;
 use sekali_model::event::CustomerKey;
 use serde::Serialize;
 
+use super::addresses::WithAddress;
 use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents, read_each_body};
 use super::index::{NewestEvents, WithId};
 use super::{CustomerReader, Timeline};
 use crate::matching::addresses_in;
 use crate::reports::{EventRow, ReadEvents};
-use crate::watch::addresses::WithAddress;
 
 /// The most customers that a search returns, and the most events that it shows of each.
 const MAX_MATCHES: usize = 10;

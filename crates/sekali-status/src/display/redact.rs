@@ -12,7 +12,6 @@ use sekali_model::private::{HIDDEN, Private};
 use sekali_model::reason::Status;
 use sekali_verify::Pointer;
 
-use crate::health::Health;
 use crate::reports::messages::MessageRow;
 use crate::reports::{CurrentEntity, EventHistory, EventRow, ReadEvents, RowLookup};
 
@@ -129,15 +128,6 @@ impl Audience {
             }
         }
         Ok(())
-    }
-
-    /// Redacts the errors of problems. Those that only list ids or types stay.
-    pub fn redact_health(&self, health: &mut Health) {
-        for problem in &mut health.problems {
-            if !self.sees_content && !problem.kind.spec().error_lists_items {
-                problem.error = None;
-            }
-        }
     }
 
     /// Redacts an entity's rows. Their private values are hidden already.

@@ -10,7 +10,7 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 
 /// Follows a table, and keeps a summary of its rows.
-pub(super) trait Watcher: Sized + 'static {
+pub(crate) trait Watcher: Sized + 'static {
     /// What a round changes in the summary.
     type Changes: Send + Sync;
     /// Names the work in errors, after the words "could not".
@@ -30,19 +30,19 @@ pub(super) trait Watcher: Sized + 'static {
 }
 
 /// The result of one round: a watcher's summary of the rows between two positions of its cursor.
-pub(super) struct WatchBatch<W: Watcher> {
+pub(crate) struct WatchBatch<W: Watcher> {
     /// The name of the cursor in `webhook_cursors`.
-    pub(super) cursor: &'static str,
+    pub(crate) cursor: &'static str,
     /// The cursor's stored position, which starts at 0.
-    pub(super) from: i64,
-    pub(super) to: i64,
+    pub(crate) from: i64,
+    pub(crate) to: i64,
     /// Whether another round follows at once.
-    pub(super) has_more: bool,
-    pub(super) changes: W::Changes,
+    pub(crate) has_more: bool,
+    pub(crate) changes: W::Changes,
 }
 
 /// Runs rounds until the watcher has caught up, or another node was faster.
-pub(super) async fn follow(store: &Store, watcher: &mut impl Watcher) -> Result<()> {
+pub(crate) async fn follow(store: &Store, watcher: &mut impl Watcher) -> Result<()> {
     while let Some(round) = watcher.observe(store).await? {
         let has_more = round.has_more;
         let is_saved = store.write(round).await?;

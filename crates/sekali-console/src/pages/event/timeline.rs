@@ -61,7 +61,8 @@ fn timing(code: &str, next_at: Option<i64>, finished_at: Option<i64>, received_a
         @match (is_pending(code), next_at, finished_at) {
             // While an attempt runs, `next_at` is the end of its lease, so it is not shown.
             (true, Some(next), _) if code != Status::Processing.code() => { "next attempt " (due_at(next)) }
-            (false, _, Some(finished)) => { (duration(finished - received_at)) " after it was received" }
+            // A dismissal keeps the time of the failure.
+            (false, _, Some(finished)) if code != Status::Discarded.code() => { (duration(finished - received_at)) " after it was received" }
             _ => {}
         }
     }

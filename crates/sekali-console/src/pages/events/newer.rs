@@ -37,7 +37,7 @@ pub(super) async fn page_above(
 
     let page_len = find.list.limit as usize;
     let mut found = Vec::new();
-    // The range that is being read is `start + 1..start + len`, and the part from `below` on is done.
+    // The present range is `start + 1..start + len`, and its part from `below` on is done.
     let (mut start, mut len) = (after.clamp(0, last), find.list.limit + 1);
     let mut below = start + len;
     for _ in 0..MAX_READS {

@@ -1,7 +1,7 @@
 // Keeps the verdict, the tabs' counts and each element with data-refresh="SECONDS" current.
 // What cannot be replaced says that it is out of date. A hidden tab asks for nothing.
 
-import { all, copyResult, create, currentAddress, isInUse, load, replace, setText, updateTimes, wording } from "./page.mjs";
+import { all, copyResult, create, currentAddress, isInUse, isSame, load, replace, setText, updateTimes, wording } from "./page.mjs";
 import { findOpenEvent, panel, panelAddress, updateRow } from "./panel.mjs";
 
 const VERDICT_SECONDS = 5;
@@ -36,11 +36,10 @@ const updateInPlace = (old, newer) => {
   for (const [seq, row] of oldRows) {
     const twin = newerRows.get(seq);
     if (row && twin) copyResult(twin, row);
-    // It no longer matches the filter, so whatever its row says is wrong.
-    const hasLeft = !twin && seq >= bottom;
-    row?.classList.toggle("outdated", hasLeft);
-    const isOpen = row?.querySelector("[aria-current]");
-    if (hasLeft && !isOpen) row?.querySelector(".status")?.replaceWith(create("span", { className: "status quiet" }, "changed"));
+    // The row of the open event gets its result from the panel.
+    if (twin || seq < bottom || row?.querySelector("[aria-current]")) continue;
+    row?.querySelector(".status")?.replaceWith(create("span", { className: "status quiet" }, "changed"));
+    row?.querySelector(".prose")?.replaceChildren("no longer matches the filter");
   }
 
   const arrived = [...newerRows.keys()].filter((seq) => seq > top).length;
@@ -92,7 +91,8 @@ const updateRegions = (root, page) => {
     }
     if (old.id === "events") updateEvents(old, newer);
     else if (isInUse(old)) old.classList.toggle("outdated", wording(old) !== wording(newer));
-    else replace(old, newer);
+    // A click is lost if its button is replaced.
+    else if (!isSame(old, newer)) replace(old, newer);
   }
   findOpenEvent();
 };

@@ -124,14 +124,22 @@ export const isInUse = (element) => {
 };
 
 /**
- * Returns what an element says, without its times and charts, which change by themselves.
- * @type {(element: Element) => string}
+ * Copies an element without what the scripts add or change, and what differs in every answer.
+ * @type {(element: Element) => Element}
  */
-export const wording = (element) => {
+const plainCopy = (element) => {
   const copy = /** @type {Element} */ (element.cloneNode(true));
-  for (const part of copy.querySelectorAll("time, svg, .copy, #updated, [data-added]")) part.remove();
-  return copy.textContent;
+  for (const part of copy.querySelectorAll(".copy, [data-added], [name=once], svg title")) part.remove();
+  for (const time of copy.querySelectorAll("time")) Object.assign(time, { textContent: "", title: "" });
+  for (const link of copy.querySelectorAll("td [aria-current]")) link.removeAttribute("aria-current");
+  return copy;
 };
+
+/** Returns what an element says, without its times. @type {(element: Element) => string} */
+export const wording = (element) => plainCopy(element).textContent;
+
+/** @type {(old: Element, newer: Element) => boolean} */
+export const isSame = (old, newer) => plainCopy(old).isEqualNode(plainCopy(newer));
 
 /**
  * Replaces an element. The focus stays on the same link, and tables stay scrolled as they are.

@@ -200,7 +200,11 @@ impl ReplayArgs {
         choose: ChooseReplayed,
         preview: &ReplayPreview,
     ) -> anyhow::Result<u8> {
-        ensure!(preview.total() > 0, "no events match the filter");
+        let matching = match choose.scope {
+            ReplayScope::IgnoredLive => preview.replayed,
+            _ => preview.total(),
+        };
+        ensure!(matching > 0, "no events match the filter");
 
         let replay = StartReplay {
             filter: choose.filter.unwrap_or_default(),

@@ -13,7 +13,7 @@ use crate::demo::KeptDemo;
 use crate::handlers::model::Model;
 use crate::support::eventually;
 
-fn run_script(name: &str, address: &str, arguments: &[&str]) {
+pub(super) fn run_script(name: &str, address: &str, arguments: &[&str]) {
     let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/console"));
     let ran = Command::new(python::programs().join("python"))
         // It would otherwise leave a cache beside the scripts.

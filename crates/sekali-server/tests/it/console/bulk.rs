@@ -125,10 +125,13 @@ fn a_retry_takes_exactly_what_was_counted(store: &TestStore) {
     let groups = ada.wait_for("/failures?source=orders", "4 events, 2 causes");
     assert_has(&groups, "1 cannot be retried");
     assert!(!groups.contains("oddest"), "{groups}");
-    assert!(
-        !ada.wait_for("/failures?like=1", ">b</a>")
-            .contains(">c</a>")
-    );
+    let odd = groups
+        .split("href=\"")
+        .find(|link| link.contains("group="))
+        .unwrap();
+    let odd = odd.split('"').next().unwrap().replace("&amp;", "&");
+    let listed = ada.wait_for(&odd, "Newest first");
+    assert_ne!(listed.contains(">b</a>"), listed.contains(">c</a>"));
     let list = ada.wait_for("/events?status=dead_letter&since=1h", "Retry 3");
     ada.send("late", 1, "odder");
     store.wait_applied();

@@ -140,7 +140,7 @@ fn an_id_or_an_address_leads_to_the_payments_of_one_customer(store: &TestStore) 
 }
 
 #[test]
-fn private_values_are_neither_shown_nor_searched() {
+fn private_values_are_not_shown_and_only_an_address_is_searched() {
     let private = "'/data/object/receipt_email', '/data/object/amount', '/data/object/refunded', '/data/object/customer/id'";
     let (console, token) = open(Start::new(&format!("{STRIPE}{}", admin(private))).serve());
     let mut plain = charge("ch_1", "cus_ann");
@@ -172,14 +172,14 @@ fn private_values_are_neither_shown_nor_searched() {
             .text()
             .contains("cus_hidden")
     );
-    for text in ["ann%40example.test", "cus_hidden"] {
-        let found = get(&console, &token, &format!("/customers?q={text}"));
-        assert_eq!(
-            [&found["customers"], &found["other_events"]],
-            [&json!([]); 2],
-            "{text}"
-        );
-    }
+    let found = get(&console, &token, "/customers?q=cus_hidden");
+    assert_eq!(
+        [&found["customers"], &found["other_events"]],
+        [&json!([]); 2]
+    );
+    let found = get(&console, &token, "/customers?q=ann%40example.test");
+    assert_eq!(found["customers"][0]["customer_id"], "cus_ann");
+    assert!(!found.to_string().contains("cus_hidden"));
     assert_has(
         &console
             .server

@@ -46,7 +46,7 @@ pub(super) fn start(store: &TestStore) -> (Console, String) {
     let server = store.receiver(&format!("{PEOPLE}{ADMIN}"), TABLE).serve();
     let address = server.admin_address();
     let console = Console { server, address };
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     (console, cookie)
 }
 
@@ -161,12 +161,12 @@ fn an_event_has_retry_on_top_and_refreshes_while_it_is_pending() {
             .text()
     };
     assert!(between(&page(""), ">Retry<", "Attempt 1").is_some());
-    assert!(!page("").contains("data-refresh"));
+    assert_has(&page(""), "data-refresh=\"5\"");
     console
         .server
         .edit("update webhook_inbox set processing_status = 'failed' where event_id = 'fails'");
     assert_has(&page(""), "data-refresh");
-    assert!(!page("?body").contains("data-refresh"));
+    assert_has(&page("?body"), &format!("data-from=\"/events/{seq}\""));
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn an_event_that_changed_no_row_is_not_shown_as_applied() {
         address: server.admin_address(),
         server,
     };
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     send(&console, "first", "p", 1, json!({ "name": "Ann" }));
     store.wait_applied();
     for path in ["/events", "/events/1", "/entity?source=orders&id=p"] {

@@ -78,7 +78,7 @@ impl<'s> People<'s> {
         let server = store.receiver(&format!("{PEOPLE}{ADMIN}"), TABLE).serve();
         let address = server.admin_address();
         let console = Console { server, address };
-        let cookie = console.log_in(&console.token("eve", "viewer"));
+        let cookie = console.log_in(&console.token("eve", "reader"));
         Self {
             store,
             console,
@@ -281,7 +281,7 @@ fn entities_begin_with_the_last_change_and_tabs_count_their_lists(store: &TestSt
 fn a_typed_filter_wins_over_the_menu_of_the_same_name() {
     let console = Console::start(&super::orders());
     super::some_events(&console.server);
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     let page = |query: &str| console.page(&format!("/events?{query}"), &cookie).text();
 
     for (query, listed) in [
@@ -348,7 +348,7 @@ fn a_tenant_s_entities_are_listed() {
     let config = super::orders().replace("[source.map]", "[source.map]\nscope = 'literal:shop-1'");
     let console = Console::start(&config);
     super::some_events(&console.server);
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     let page = |query: &str| console.page(&format!("/entities?{query}"), &cookie).text();
 
     assert_eq!(table_rows(&page(""), "Recently changed").len(), 2);

@@ -45,7 +45,7 @@ fn rows_and_pages_show_whether_handlers_ran_waited_or_failed() {
         ),
     ];
     let console = Console::start(&model.config(Route::Message, SOURCE));
-    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    let cookie = console.log_in(&console.token("viewer", "reader"));
     for (version, (id, result, class, label, text)) in (1..).zip(stories) {
         if !result.is_empty() {
             model.script(id, result, "<b>why");
@@ -77,7 +77,7 @@ fn rows_and_pages_show_whether_handlers_ran_waited_or_failed() {
 #[test]
 fn a_forwarded_event_names_its_handlers() {
     let console = Console::start(&Model::start().config(Route::Forward, SOURCE));
-    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    let cookie = console.log_in(&console.token("viewer", "reader"));
     post(&console.server, "shop", &event("fine", 1));
     console.server.wait_applied();
     for path in ["/events", "/events/1"] {
@@ -117,7 +117,7 @@ fn the_destinations_list_their_handlers_and_the_types_without_one() {
     );
     model.answer("b", json!({ "result": "done", "types": ["<i>refundet"] }));
     let console = Console::start(&model.config(Route::Message, SOURCE));
-    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    let cookie = console.log_in(&console.token("viewer", "reader"));
     post(&console.server, "shop", &event("a", 1));
     post(
         &console.server,
@@ -151,7 +151,7 @@ fn a_customers_page_says_first_what_ran_however_long_the_error_is() {
         "preset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']",
     );
     let console = Console::start_with(&config, &[("SEKALI_TEST_SPEED", "10")]);
-    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    let cookie = console.log_in(&console.token("viewer", "reader"));
     let page = |path: &str| console.page(path, &cookie).text();
     let customer = || page("/customer?source=shop&id=cus_1");
 

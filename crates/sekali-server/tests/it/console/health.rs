@@ -18,7 +18,7 @@ fn send(server: &Server, id: &str) {
 }
 
 fn viewer(console: &Console) -> String {
-    console.log_in(&console.token("eve", "viewer"))
+    console.log_in(&console.token("eve", "reader"))
 }
 
 /// Returns the problems that `sekali status` lists, and checks that its exit code agrees.
@@ -286,7 +286,7 @@ fn filters_survive_an_error() {
 fn a_login_returns_to_the_requested_page_but_never_to_another_site() {
     const WANTED: &str = "/events?source=orders&entity=a%26b";
     let console = Console::start(ORDERS);
-    let form = format!("token={}", console.token("eve", "viewer"));
+    let form = format!("token={}", console.token("eve", "reader"));
     let submit = |page: &str, form: &str| {
         console.ask(
             &format!("POST {}", between(page, "action=\"", "\"")),

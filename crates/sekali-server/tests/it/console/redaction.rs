@@ -120,7 +120,7 @@ fn private_values_are_seen_in_no_page_answer_export_message_or_alert() {
     let console = start();
     let number = "select seq from webhook_inbox where event_id = 'quoted'";
     let quoted = format!("/events/{}", console.server.count(number, &[]));
-    let token = console.token("eve", "viewer");
+    let token = console.token("eve", "reader");
     let cookie = console.log_in(&token);
     let closed = console.page("/events/1", &cookie).text();
     assert!(

@@ -93,7 +93,7 @@ fn a_value_that_changes_back_is_reported_as_a_repeated_body(store: &TestStore) {
     send(2, 6);
     assert_has(
         &status(),
-        "sent different content under 1 known event id, and repeated an earlier body under 1 new event id [inconsistent_duplicate]\n",
+        "sent 1 variant with different content under a known event id, and repeated an earlier body under 1 new event id [inconsistent_duplicate]\n",
     );
     assert_eq!(store.query("select available from stock"), "5");
     server.start.succeeds(&[
@@ -107,7 +107,7 @@ fn a_value_that_changes_back_is_reported_as_a_repeated_body(store: &TestStore) {
     assert_eq!(store.query("select available from stock"), "4");
     assert_has(
         &status(),
-        "- source shopify sent different content under 1 known event id [inconsistent_duplicate]\n",
+        "- source shopify sent 1 variant with different content under a known event id [inconsistent_duplicate]\n",
     );
 }
 

@@ -285,7 +285,7 @@ fn a_refusal_is_a_failure_that_no_filter_by_result_retries() {
         &start.succeeds(&["events", "list", "--result", "failed"]),
         "declined",
     );
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     let failures = console.page("/failures", &cookie).text();
     assert_has(&failures, "1 event, 1 cause");
     assert_has(&failures, "answered 422");
@@ -326,7 +326,7 @@ fn the_list_leaves_out_alerts_unless_asked() {
         address: server.admin_address(),
         server,
     };
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     for (path, has_alerts) in [("/events", false), ("/events?source=sekali", true)] {
         let page = console.page(path, &cookie).text();
         assert_eq!(

@@ -82,7 +82,7 @@ fn a_request_repeated_with_its_key_has_no_second_effect() {
 fn body_search_skips_private_fields() {
     let console = Console::start(&orders());
     some_events(&console.server);
-    let token = console.token("eve", "viewer");
+    let token = console.token("eve", "reader");
     let find = |query: &str| {
         let request = format!("GET /api/v1/events?{query}");
         console.api(&request, &token, &Value::Null).json()
@@ -200,7 +200,7 @@ fn the_overview_counts_each_delivery_at_once() {
     for (hook, status) in [(paid(), 202), (paid(), 200), (paid(), 200), (forged, 401)] {
         assert_eq!(hook.send(&console.server).status, status);
     }
-    let token = console.token("eve", "viewer");
+    let token = console.token("eve", "reader");
     let overview = console
         .api("GET /api/v1/overview", &token, &Value::Null)
         .json();

@@ -19,7 +19,7 @@ fn wrong_signatures_are_shown_until_a_delivery_verifies() {
         );
     }
     eventually("it is logged", || server.log().contains(SUSPICION));
-    let cookie = console.log_in(&console.token("ops", "viewer"));
+    let cookie = console.log_in(&console.token("ops", "reader"));
     for shown in [
         server.log(),
         server.start.succeeds(&["doctor"]),

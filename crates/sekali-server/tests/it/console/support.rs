@@ -169,7 +169,7 @@ fn a_kept_request_is_admitted_once_it_verifies() {
         config.replace("env:ORDERS_SECRET", "env:NEXT")
     ));
     server.start.succeeds(&["reload"]);
-    let viewer = console.token("eve", "viewer");
+    let viewer = console.token("eve", "reader");
     assert_eq!(
         console
             .api("POST /api/v1/refusals/kept/1/admit", &viewer, &Value::Null)
@@ -184,7 +184,7 @@ fn a_kept_request_is_admitted_once_it_verifies() {
     let admitted = console.ask("POST /refusals/1/admit", &[("Cookie", &cookie)], &form);
     assert_eq!(
         admitted.header("location"),
-        Some("/events/1"),
+        Some("/refusals#kept"),
         "{}",
         admitted.text()
     );
@@ -247,7 +247,7 @@ fn an_attempt_shows_the_destination_s_answer_without_private_values() {
         )],
     );
     hook("e", order("o-1", 1, "on-hold-for-jane")).send(&console.server);
-    let cookie = console.log_in(&console.token("eve", "viewer"));
+    let cookie = console.log_in(&console.token("eve", "reader"));
     eventually("the answer is shown", || {
         console
             .page("/events/1", &cookie)
@@ -291,7 +291,7 @@ fn a_secret_in_the_body_is_shown_to_nobody() {
         );
         assert!(reply.status < 300, "{source}: {}", reply.text());
     }
-    let token = console.token("eve", "viewer");
+    let token = console.token("eve", "reader");
     let cookie = console.log_in(&token);
     let assert_hidden = || {
         for number in 1..=2 {
@@ -370,7 +370,7 @@ fn a_private_field_is_hidden_in_previous_attributes_and_warned_of_in_an_id() {
     let shown = console
         .api(
             "GET /api/v1/events/e?body=true",
-            &console.token("eve", "viewer"),
+            &console.token("eve", "reader"),
             &Value::Null,
         )
         .text();

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
-use super::{SECRET, assert_refused, gateway, give, receiver, send_with, serve, source, stripe};
+use super::{SECRET, assert_refused, gateway, give, receiver, send_with, serve, source};
 use crate::support::{Application, Connection, TestStore, assert_has, eventually};
 
 const ORDERS: &str = "create table orders (id text primary key, note text)";
@@ -206,40 +206,6 @@ fn a_proxy_that_is_not_trusted_lets_nobody_in() {
     assert_eq!(post(&[("X-Forwarded-For", "203.0.113.9")]), 401);
     assert_eq!(post(&[("Forwarded", "for=203.0.113.9")]), 401);
     assert_eq!(post(&[]), 202);
-}
-
-#[test]
-fn personal_fields_stay_out_of_the_api_and_the_log() {
-    let effect = "[[source.effect]]
-        kind = 'upsert'
-        when = ['customer.created']
-        table = 'orders'
-        key.id = '/data/object/id'
-        columns.note = { jq = '.data.object.email | error' }
-        [admin]
-        listen = '127.0.0.1:0'";
-    let store = TestStore::sqlite();
-    let shop = serve(&store, ORDERS, &source("stripe", effect));
-    let customer = json!({ "id": "cus_1", "email": "buyer@example.com", "client_secret": "fake_client_secret" });
-    give(&shop, &stripe(1, "customer.created", &customer));
-
-    let printed = shop.succeeds("token create monitor");
-    let token = printed
-        .split_whitespace()
-        .max_by_key(|word| word.len())
-        .unwrap();
-    let bearer = [("Authorization", &*format!("Bearer {token}"))];
-    let shown = Connection::open(&shop.server.admin_address())
-        .ask("GET /api/v1/events/evt_1?body=true", &bearer, "")
-        .text();
-    assert_has(&shown, "cus_1");
-    let log = shop.server.wait_for_log("evt_1") + &shop.server.log();
-    for text in [shown, log] {
-        assert!(
-            !text.contains("buyer@") && !text.contains("fake_client"),
-            "{text}"
-        );
-    }
 }
 
 #[test]

@@ -65,7 +65,9 @@ fn every_outcome_matches_the_rows_that_were_written(store: &TestStore) {
     };
 
     check("--effect states --type paid", 0, 3);
-    check("--effect states", 3, 6);
+    // The note of a late event waits for its row.
+    check("--effect states --type created", 0, 3);
+    check("--effect states --type shipped", 3, 0);
     check("--effect states", 0, 9);
     let filled = shop.settled("select id, status, note from states");
     assert_eq!(

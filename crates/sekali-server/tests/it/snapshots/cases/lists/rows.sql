@@ -8,5 +8,5 @@ insert into webhook_deliveries (received_at, source, outcome, reason, http_statu
 insert into webhook_outbox (nonce, destination, inbox_seq, effect, bytes, created_at, processed_at, processing_status, status_reason, error_message, attempts, next_attempt_at)
     values ('', 'log', 1, 'message', 0, 1767225600000, 1767225601000, 'dead_letter', 'message_refused', 'the file is read-only', 1, 253402300799000);
 insert into webhook_handshakes (source, at_ms, kind, outcome) values ('orders', 1767225600000, 'challenge', 'answered');
-insert into webhook_tokens values ('t1', 'ops', 'operator', x'00', 1767225600000, null);
-insert into webhook_replays values ('r1', 'ops', 'a new column', '{}', null, null, 0, 100, 'done', 4, 3, 3, 0, 1767225600000, 1767225600000, 1767225601000);
+insert into webhook_tokens values ('t1', 'ops', 'operator', x'00', 1767225600000, null, 0);
+insert into webhook_replays values ('r1', 'ops', 'a new column', '{}', null, null, 0, 100, 'done', 4, 3, 3, 0, 1767225600000, 1767225600000, 1767225601000, null, 1, 3, null);

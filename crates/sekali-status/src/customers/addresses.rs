@@ -11,9 +11,9 @@ use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction};
 use sekali_engine::store::row_keys::hash;
 
-use super::cursor::{WatchBatch, Watcher, follow, read_cursor};
-use crate::customers::bodies::read_each_body;
+use super::bodies::read_each_body;
 use crate::matching::addresses_in;
+use crate::watch::cursor::{WatchBatch, Watcher, follow, read_cursor};
 
 const STEP: &str = "index email addresses";
 const CURSOR: &str = "webhook_addresses";
@@ -130,9 +130,9 @@ impl Transaction for NextSettled {
 }
 
 /// Lists the newest events that may have an address, which is in lower case.
-pub(crate) struct WithAddress {
-    pub(crate) address: String,
-    pub(crate) limit: i64,
+pub(super) struct WithAddress {
+    pub(super) address: String,
+    pub(super) limit: i64,
 }
 
 impl Transaction for WithAddress {
