@@ -120,12 +120,9 @@ pub async fn admit_all(
     let actor = actor.clone().with_request(None);
     let limit = i64::MAX;
     let mut result = AdmittedAll::default();
-    for kept in store
-        .read(ListRejected { source, limit })
-        .await?
-        .iter()
-        .rev()
-    {
+    let mut all = store.read(ListRejected { source, limit }).await?;
+    all.sort_by_key(|kept| (kept.at_ms, kept.id));
+    for kept in all {
         match admit(store, &actor, sources, public_url, kept.id).await {
             Ok(_) => result.admitted += 1,
             Err(error @ (Error::Conflict { .. } | Error::NotFound { .. })) => {

@@ -111,6 +111,9 @@ fn kept_requests_are_admitted_at_once_and_the_others_are_owed() {
     let console = open(&store, &model);
     for id in ["p1", "p2", "p3", "p4", "p5"] {
         hook(id, json!({ "id": id, "type": "paid" }).to_string()).send(&console.server);
+        eventually("it is kept before the next", || {
+            store.query("select 'p' || max(id) from webhook_rejected_requests") == id
+        });
     }
     eventually("the refusals are recorded", || {
         store.query("select count(*) from webhook_deliveries") == "5"

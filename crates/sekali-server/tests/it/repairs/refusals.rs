@@ -23,8 +23,17 @@ fn pay(shop: &Shop<'_>, order: usize) -> u16 {
 
 /// Sends payments, each of them twice, and waits until their refusals are recorded.
 fn refuse(shop: &Shop<'_>, count: usize) {
-    for order in 0..count {
-        assert_eq!([pay(shop, order), pay(shop, order)], [401, 401]);
+    let keeps = !shop
+        .server
+        .start
+        .read("sekali.toml")
+        .contains("keep_rejected = 0");
+    for sent in 0..2 * count {
+        assert_eq!(pay(shop, sent / 2), 401);
+        // Requests are kept in the background, and could otherwise overtake each other.
+        eventually("the request is kept", || {
+            !keeps || shop.count(&format!("webhook_rejected_requests where id > {sent}")) == 1
+        });
     }
     eventually("the refusals are recorded", || {
         shop.count("webhook_deliveries where http_status = 401") == 2 * count
