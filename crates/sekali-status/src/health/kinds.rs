@@ -387,7 +387,8 @@ problems! {
             ran are not counted either, and cause only a note for one day.\n\n\
             Wrong signatures count when a start or a reload has made a kept request verify, so \
             forgeries do not. Without a kept request to try, they count if `wrong_signatures` \
-            lasted until that start or reload.",
+            lasted until that start or reload. They never count for a source with \
+            `secrets_query`, or if you correct the secret at the provider.",
         button: Some("Mark as settled"),
     }
     PaymentUnhandled {

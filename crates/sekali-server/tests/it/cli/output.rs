@@ -41,6 +41,7 @@ fn a_full_disk_fails_a_command_and_a_closed_pipe_does_not() {
         let full = File::options().write(true).open("/dev/full").unwrap();
         ended(spawn(command.stdout(full))).assert(1, "could not write");
         let (_, closed) = std::io::pipe().unwrap();
+        let mut command = server.start.command(&words(&line.replace("ada", "bob")));
         ended(spawn(command.stdout(closed))).assert(0, "");
     }
     // No further event is needed for `tail` to notice.

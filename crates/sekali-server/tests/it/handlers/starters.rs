@@ -597,3 +597,17 @@ for_each_framework! {
     rails: Rails, #[ignore = "needs Rails"];
     go: Go, #[ignore = "needs Go"];
 }
+
+#[test]
+fn the_gem_lists_every_table_of_the_server() {
+    let listed = include_str!("../../../../../libraries/ruby/lib/sekali/server_tables.rb");
+    let store = TestStore::migrated_sqlite();
+    let tables = store
+        .query("select distinct tbl_name from sqlite_schema where tbl_name not like 'sqlite%'");
+    for table in tables.lines() {
+        assert!(
+            listed.split_whitespace().any(|name| name == table),
+            "{table}"
+        );
+    }
+}

@@ -21,6 +21,7 @@ const EVENTS: &str = "
 /// round, and the database's counters cannot tell that from the reads of a page.
 const WATCHED: &str = "
     insert into webhook_cursors (name, last_id) select 'webhook_inbox', max(seq) from webhook_inbox;
+    insert into webhook_cursors (name, last_id) select 'webhook_addresses', max(seq) from webhook_inbox;
     insert into webhook_cursors (name, last_id) select 'webhook_fields', max(seq) from webhook_inbox;";
 
 /// Asserts that no request touches more than `most` pages or rows, before and after `analyze`.
