@@ -66,5 +66,9 @@ fn a_redrive_ends_a_vain_wait_and_a_backlog_does_not_in_python(store: &TestStore
             .start
             .succeeds(&["events", "replay", id, "--force", "--yes"]);
     }
-    eventually("both have waited again", || dead_letters() == ["1", "1"]);
+    // The forwarded event was finished, so it stays that way.
+    sekali.wait_for_log("replay.event_failed");
+    eventually("the message has waited again", || {
+        dead_letters() == ["0", "1"]
+    });
 }
