@@ -5,7 +5,8 @@
 //! try, the best sign is that the settings were loaded again while the source refused deliveries.
 //!
 //! A secret that is corrected at the provider changes nothing here, and looks like forgeries that
-//! have stopped.
+//! have stopped. So do the refusals of a source without kept requests, if the node dies in the
+//! second after its reload, and a valid delivery comes before its next start.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -173,7 +174,7 @@ impl Transaction for ReadLastRefusals {
                     }
                 }
             }
-            // Behind a page of other sources, only a source with refusals is worth more reading.
+            // Older pages are read only to find the start of refusals that were already seen.
             if checked.iter().all(|delivery| !delivery.is_wrong) {
                 break;
             }

@@ -240,7 +240,7 @@ impl ChooseReplayed {
             ReplayScope::Destination(_) => effects.clear(),
         }
 
-        // If only its messages were dismissed, the event still belongs into a new table.
+        // If only its messages were dismissed, the event's row still belongs in a new table.
         let only_writes_rows = matches!(self.scope, ReplayScope::Effects(_))
             && effects.iter().all(|effect| !effect.needs_confirmation);
         let is_harmless = status != Status::Discarded && only_writes_rows;
@@ -283,7 +283,7 @@ impl ChooseReplayed {
             let passes_order =
                 !effect.is_ordered() || past.is_entity_reset || is_named && !past.is_superseded;
             let is_lacking = ran.is_some_and(|names| !names.contains(effect.name()));
-            // A variant has the same business as its original, for which the effect has run.
+            // A variant reports the same change as its original, for which the effect has run.
             let has_run = !is_lacking || past.is_accepted_variant;
             runs.push(EffectRun {
                 name: effect.name().to_owned(),
