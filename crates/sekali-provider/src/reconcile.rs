@@ -9,6 +9,7 @@
 //! No provider has code of its own.
 //! To add one, describe its API in its preset: see [`sekali_verify::api`].
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::pattern::matches_pattern;
 use sekali_sources::{ReconcileSettings, Source};
+use sekali_status::outages::ReadOutages;
 use sekali_verify::api::Api;
 use tokio::time::sleep;
 
@@ -224,8 +226,9 @@ impl Reconciler {
             .checked_until
             .unwrap_or(first_since.saturating_add(overlap_ms));
         let until_ms = now_ms - self.margin_ms();
+        let window = (checked_until - overlap_ms).min(until_ms)..=until_ms;
         let options = RunOptions {
-            since_ms: (checked_until - overlap_ms).min(until_ms),
+            since_ms: self.start_with_losses(store, window, now_ms).await?,
             until_ms: Some(until_ms),
             fill: self.settings.fill,
             starter: RunStarter::Schedule,
@@ -267,6 +270,26 @@ impl Reconciler {
             .await?;
         report.log();
         Ok(every)
+    }
+
+    /// Returns the start of a scheduled run's window, moved back to that of the source's lost
+    /// deliveries if they ended in it. Only a run that covers all of their period settles them.
+    ///
+    /// Example: a secret was wrong from 22:00 to 8:00. The first run after that starts at 22:00.
+    async fn start_with_losses(
+        &self,
+        store: &Store,
+        window: RangeInclusive<i64>,
+        now_ms: i64,
+    ) -> Result<i64> {
+        let log_start_ms = now_ms - millis(self.api.keeps);
+        let mut losses = store.read(ReadOutages).await?;
+        losses.retain(|lost| {
+            let is_own = lost.kind.is_loss() && *lost.subject == *self.source.id;
+            is_own && window.contains(&lost.last_at) && lost.first_at >= log_start_ms
+        });
+        let starts = losses.iter().map(|lost| lost.first_at);
+        Ok(starts.fold(*window.start(), i64::min))
     }
 
     /// Returns whether the endpoint subscribes to an event type.

@@ -12,6 +12,7 @@ use sekali_engine::admit::tenant_secrets::TenantSecrets;
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::{Admit, operator_attempt};
 use sekali_model::event::{Delivery, InitialState, NewEvent};
+use sekali_model::fingerprint::payload_hash;
 use sekali_model::reason::{Outcome, Reason, Status};
 use sekali_model::text::time;
 use sekali_sources::{Source, Sources};
@@ -19,11 +20,16 @@ use sekali_status::reports::{FindRejected, ListRejected, RejectedRow};
 use sekali_verify::{NoDocuments, Rejection, Request, Verify as _};
 use serde::{Deserialize, Serialize};
 
+mod arrivals;
 mod list;
 mod owed;
+mod watch;
 
 pub use list::{ListRefused, RefusedRow, list_kept};
-pub use owed::record_owed;
+pub use watch::RefusalWatch;
+
+use arrivals::{BodyKey, body_key, strike_off};
+use owed::record_owed;
 
 /// Verifies a kept request with today's settings, stores its events, and returns their numbers.
 ///
@@ -56,7 +62,7 @@ pub async fn admit(
         problem: format!("request {id} cannot be admitted: {why}"),
     })?;
     // Once it is admitted, the request can no longer prove that the secret was wrong.
-    record_owed(store, source, public_url, store.clock().now_ms()).await?;
+    record_owed(store, source, public_url, None).await?;
 
     let delivery = |mut event: NewEvent| {
         if let InitialState::Leased(_) = event.initial_state {
@@ -75,6 +81,8 @@ pub async fn admit(
 
     let change = AdmitKeptRequest {
         id,
+        source: kept.source.clone(),
+        body: body_key(&payload_hash(&kept.body)),
         refused_at_ms: kept.at_ms,
         note: format!(
             "refused at {} with 401 ({}), and {}",
@@ -239,6 +247,8 @@ fn not_kept(id: i64) -> Error {
 /// Replaces a kept request with its events.
 struct AdmitKeptRequest {
     id: i64,
+    source: String,
+    body: BodyKey,
     refused_at_ms: i64,
     /// The note for the history of each new event.
     note: String,
@@ -261,6 +271,7 @@ impl Transaction for AdmitKeptRequest {
             return Err(not_kept(self.id));
         }
         let receipts = self.admit.run(conn).await?.receipts;
+        strike_off(conn, &self.source, self.body).await?;
 
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let new = receipts

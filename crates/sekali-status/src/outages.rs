@@ -29,7 +29,7 @@ pub enum OutageKind {
     StoreUnavailable,
     /// A source whose sender does not retry was answered 503.
     DeliveriesLost,
-    /// A source's secret was wrong, and the refused requests were not kept.
+    /// A source's secret was wrong, and the refused requests have not arrived since.
     SecretWrong,
 }
 

@@ -7,6 +7,8 @@ update webhook_replays set total = replayed + passed_over;
 
 alter table webhook_tokens add column reads_bodies bigint not null default 0;
 
+alter table webhook_outages add column owed_bodies bytea, add column compared_to bigint;
+
 create table webhook_addresses (
     address_hash  bigint not null,
     seq           bigint not null,

@@ -18,6 +18,11 @@ update webhook_replays set total = replayed + passed_over;
 -- Whether a viewer's token may read bodies and the values from them.
 alter table webhook_tokens add column reads_bodies bigint not null default 0;
 
+-- For a wrong secret: the first 8 bytes of the SHA-256 of each refused body that has not arrived since.
+alter table webhook_outages add column owed_bodies blob;
+-- The id of the last delivery that was compared with them.
+alter table webhook_outages add column compared_to bigint;
+
 -- The events whose bodies have an email address.
 create table webhook_addresses (
     -- The start of the SHA-256 of the address in lower case.

@@ -18,7 +18,7 @@ pub const SAMPLE_SIZE: usize = 20;
 pub const MAX_AGE_MS: i64 = 24 * 3_600_000;
 /// How many deliveries must be rejected before a source is reported for that.
 /// Fewer may come from a test or a scanner.
-const MIN_REJECTED: usize = 5;
+pub const MIN_REJECTED: usize = 5;
 
 const NEWEST: &str = "select outcome, reason, inbox_seq, payload_hash, received_at, signature_valid, source from webhook_deliveries \
     order by id desc limit 5000";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::error::chain;
-use sekali_repair::refusals::record_owed;
+use sekali_repair::refusals::RefusalWatch;
 use sekali_sources::Sources;
 use sekali_status::customers::addresses::index_addresses;
 use sekali_status::findings::rows::RowWatch;
@@ -45,7 +45,8 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config, loade
     let mut recorder = TrafficRecorder::default();
     let mut rows = config.health().row_watches();
     let mut idle = IdleWatch::default();
-    let mut loaded_at_ms = Some(loaded_at_ms);
+    let public_url = config.public_url().ok().flatten();
+    let mut refusals = RefusalWatch::new(public_url.map(|url| url.to_string()), loaded_at_ms);
     loop {
         if idle.can_skip_round(&store).await {
             tokio::time::sleep(interval).await;
@@ -54,13 +55,9 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config, loade
 
         let round = async {
             let left = record_round(&store, &sources, &config, &mut recorder, &mut rows).await?;
-            if let Some(at_ms) = loaded_at_ms {
-                record_refusals(&store, &sources, &config, at_ms).await?;
-                loaded_at_ms = None;
-            }
-            Ok(left)
+            refusals.run_round(&store, &sources).await.map(|()| left)
         };
-        let round: Result<_> = round.await;
+        let round = round.await;
         idle.end_round(matches!(
             round,
             Ok(Unrecorded {
@@ -84,26 +81,6 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config, loade
         };
         tokio::time::sleep(pause).await;
     }
-}
-
-/// Records what the settings before these have refused.
-async fn record_refusals(
-    store: &Store,
-    sources: &Sources,
-    config: &Config,
-    loaded_at_ms: i64,
-) -> Result<()> {
-    // Refusals are written in the background, so the last ones may still be on their way.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let public_url = config
-        .public_url()
-        .ok()
-        .flatten()
-        .map(|url| url.to_string());
-    for source in sources.received() {
-        record_owed(store, source, public_url.as_deref(), loaded_at_ms).await?;
-    }
-    Ok(())
 }
 
 async fn record_round(

@@ -290,7 +290,8 @@ problems! {
             - `sekali verify --source SOURCE --rejected` explains why the last one was refused.\n\
             - `sekali refusals list` shows the ids of the kept requests.\n\
             - `sekali refusals admit --all` verifies them again with the corrected settings, and \
-            stores their events. Those that were not kept become `deliveries_lost`.\n\n\
+            stores their events. Until then they count as `deliveries_lost`, like those that were \
+            not kept.\n\n\
             You can admit a request days later, because its signed timestamp is compared with the \
             time at which it arrived. If the sender has resent the event in the meantime, the \
             request counts as a duplicate.\n\n\
@@ -374,7 +375,9 @@ problems! {
         reported_after: "the corrected secret, or the end of the outage",
         subject: Source,
         link: "/refusals?source={subject}#lost",
-        remedy: "If the provider keeps a log of events, fetch the lost ones with `sekali reconcile \
+        remedy: "After a wrong secret, first store the kept requests with `sekali refusals admit \
+            --all`.\n\n\
+            If the provider keeps a log of events, fetch the lost ones with `sekali reconcile \
             SOURCE --fill --since TIME`. `sekali status` prints this command with the start of the \
             outage.\n\n\
             Otherwise, have the provider resend the webhooks. Then run `sekali refusals settle \
@@ -385,10 +388,12 @@ problems! {
             commands. During the outage, each node counts its 503 answers in memory, so a node \
             that is killed in that time reports no loss. Webhooks that were sent while no server \
             ran are not counted either, and cause only a note for one day.\n\n\
-            Wrong signatures count when a start or a reload has made a kept request verify, so \
-            forgeries do not. Without a kept request to try, they count if `wrong_signatures` \
-            lasted until that start or reload. They never count for a source with \
-            `secrets_query`, or if you correct the secret at the provider.",
+            A burst of forgeries does not count. Wrong signatures count in these cases, unless the \
+            source has `secrets_query`:\n\n\
+            - A start or a reload has made a kept request verify.\n\
+            - No request was kept, and `wrong_signatures` lasted until a start or a reload.\n\
+            - Five or more came in a row, for at least five minutes.\n\n\
+            Such a delivery stops counting when you admit it, or when its body arrives again.",
         button: Some("Mark as settled"),
     }
     PaymentUnhandled {

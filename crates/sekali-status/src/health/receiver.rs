@@ -310,14 +310,14 @@ fn lost_deliveries(losses: &[&Outage], has_log: bool) -> Option<HealthProblem> {
         let count = deliveries(lost.refused);
         match lost.kind {
             OutageKind::SecretWrong => {
-                format!("refused {count} while its secret was wrong, and did not keep them")
+                format!("refused {count} with a wrong signature, and has not stored them since")
             }
             _ => format!("answered 503 to {count}, and its sender does not retry"),
         }
     };
     let id = &lost.subject;
     let what = Vec::from_iter(losses.iter().map(describe)).join(". It also ");
-    let remedy = if has_log {
+    let mut remedy = if has_log {
         format!(
             "run `sekali reconcile {id} --fill --since {}`",
             time(lost.first_at / 60_000 * 60_000 - 60_000)
@@ -325,6 +325,12 @@ fn lost_deliveries(losses: &[&Outage], has_log: bool) -> Option<HealthProblem> {
     } else {
         format!("resend them from the provider's side, and then run `sekali refusals settle {id}`")
     };
+    let may_be_kept = |lost: &&Outage| lost.kind == OutageKind::SecretWrong;
+    if losses.iter().any(may_be_kept) {
+        remedy = format!(
+            "`sekali refusals admit --all` stores those that were kept; for the others, {remedy}"
+        );
+    }
 
     let (kind, text) = (ProblemKind::DeliveriesLost, format!("source {id} {what}"));
     let problem = HealthProblem::new(kind, id, lost.refused, lost.last_at, text);

@@ -4,6 +4,7 @@ import json
 import sys
 import urllib.error
 import urllib.request
+from datetime import datetime, timedelta
 
 from browser_support import URL, chromium, find, inspect, log_in, navigate, press, set_screen, texts, until, visit
 from selenium.webdriver import ActionChains, Keys
@@ -87,7 +88,7 @@ def support_finds_what_a_customer_paid_and_reads_no_body(browser):
 def kept_requests_are_admitted_at_once_and_the_others_are_owed(browser):
     visit(browser, "/refusals")
     assert texts(browser, "#kept [data-label=Event]") == ["paidp5", "paidp4", "paidp3"]
-    wait_for(browser, "#lost", "refused 2 deliveries while its secret was wrong")
+    wait_for(browser, "#lost", "refused 5 deliveries with a wrong signature")
     inspect(browser, "refusals-kept")
     press(browser, "Admit all")
     assert has(browser, "h1", "Admitted 3 requests")
@@ -192,6 +193,45 @@ def the_keyboard_crosses_pages_in_both_directions(browser):
 
     visit(browser, "/events?id=e3+")
     assert texts(browser, "[data-seq]") == ["e3"]
+
+
+def a_destinations_page_follows_its_recovery(browser):
+    post(f"{URL}/api/v1/destinations/app/pause", {})
+    for name in "ab":
+        send(name, plan="small")
+    visit(browser, "/destinations/app")
+    wait_for(browser, "#messages [aria-current]", "Waiting 2")
+    assert has(browser, "#destination", "Resume")
+    inspect(browser, "destination-paused")
+
+    post(f"{URL}/api/v1/destinations/app/resume", {})
+    wait_for(browser, "#messages", "Waiting 0")
+    assert texts(browser, "#messages [aria-current]") == ["Delivered"]
+    wait_for(browser, "#destination", "Pause")
+
+
+def a_charts_tooltips_have_the_time_zone_of_its_axis(browser):
+    send("a", plan="small")
+    browser.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Asia/Jakarta"})
+    visit(browser, "/")
+    script = "const one = document.querySelector('.chart title'); return one && [one.dataset.at, one.textContent]"
+    at, words = until(browser, lambda: browser.execute_script(script))
+    local = datetime.fromisoformat(at) + timedelta(hours=7)
+    assert words.startswith(local.strftime("%H:%M, ")), (at, words)
+
+
+def variants_and_kept_requests_are_paged_in_both_directions(browser):
+    def follow(words):
+        navigate(browser, browser.find_element(By.LINK_TEXT, words).click)
+
+    for path, rows, what, counts in [("/variants", "#open-variants", "variants", (100, 3)), ("/refusals", "#kept", "kept requests", (50, 3))]:
+        visit(browser, path)
+        first = texts(browser, f"{rows} [data-label=Event]")
+        follow(f"Older {what}")
+        second = texts(browser, f"{rows} [data-label=Event]")
+        assert (len(first), len(second)) == counts and len({*first, *second}) == sum(counts), (first, second)
+        follow("Previous page")
+        assert texts(browser, f"{rows} [data-label=Event]") == first
 
 
 with chromium() as started:

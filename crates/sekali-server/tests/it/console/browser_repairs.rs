@@ -131,6 +131,37 @@ fn kept_requests_are_admitted_at_once_and_the_others_are_owed() {
     );
 }
 
+#[test]
+#[ignore = "needs Chromium"]
+fn variants_and_kept_requests_are_paged_in_both_directions() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let console = open(&store, &model);
+    let start = &console.server.start;
+    let config = start
+        .read("sekali.toml")
+        .replace("keep_rejected = 3", "keep_rejected = 53");
+    std::fs::write(start.folder.path().join("sekali.toml"), config).unwrap();
+    console.server.reload();
+
+    for number in 0..103 {
+        let id = format!("e{number}");
+        let event =
+            |plan| json!({ "id": id, "type": "paid", "entity": id, "version": 1, "plan": plan });
+        for (source, plan) in [("shop", "small"), ("shop", "large"), ("orders", "small")] {
+            let hook = hook(&id, event(plan).to_string());
+            hook.to(source).send(&console.server);
+        }
+    }
+    eventually("the requests are kept", || {
+        store.query("select max(id) from webhook_rejected_requests") == "103"
+    });
+    browse(
+        &console,
+        "operator",
+        "variants_and_kept_requests_are_paged_in_both_directions",
+    );
+}
+
 macro_rules! as_an_operator {
     ($($name:ident;)*) => {$(
         #[test]
@@ -146,4 +177,6 @@ as_an_operator! {
     a_variant_shows_a_hidden_difference_and_asks_before_it_repeats;
     failures_follow_a_colleague_or_say_that_they_are_out_of_date;
     the_keyboard_crosses_pages_in_both_directions;
+    a_destinations_page_follows_its_recovery;
+    a_charts_tooltips_have_the_time_zone_of_its_axis;
 }

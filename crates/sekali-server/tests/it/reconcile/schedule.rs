@@ -5,7 +5,7 @@ use super::{
     ADMIN, ALERTS, EVERY_SECOND, FAILED, MISSING, RECORD, SCHEMA, START, STRIPE, StandIn, alerts,
     console, missing, serve, with_secrets,
 };
-use crate::support::{TestStore, assert_has, eventually, now_ms, on_each_store};
+use crate::support::{Server, TestStore, assert_has, eventually, now_ms, on_each_store};
 
 on_each_store! {
     the_command_and_the_schedule_fill;
@@ -120,7 +120,10 @@ fn a_reconcile_of_their_time_settles_lost_deliveries() {
     api.deliver(1);
     api.lose(2);
     let at = api.event(2).at_ms;
-    server.edit(&format!("insert into webhook_outages values ('deliveries_lost', 'shop', {at}, 'node', {at}, 1, null)"));
+    server.edit(&format!(
+        "insert into webhook_outages (kind, subject, first_at, node_id, last_at, refused, cause) \
+        values ('deliveries_lost', 'shop', {at}, 'node', {at}, 1, null)"
+    ));
     let verdict = server.start.fails(&["status"]);
     let advice: Vec<&str> = verdict
         .split('`')
@@ -138,6 +141,62 @@ fn a_reconcile_of_their_time_settles_lost_deliveries() {
     );
     server.start.succeeds(&advice);
     assert_has(&server.start.succeeds(&["status"]), "All is well");
+}
+
+#[test]
+fn a_reconcile_settles_what_a_wrong_secret_has_refused() {
+    for is_scheduled in [false, true] {
+        let (api, server) = serve(&STRIPE, RECORD);
+        api.deliver(1);
+        let mistyped = api.source(START).replace("env:SECRET", "env:BASE64_SECRET");
+        server.reconfigure(&mistyped);
+        server.reload();
+        for number in [2, 3] {
+            api.lose(number);
+            assert_eq!(api.send(&api.event(number)).status, 401);
+        }
+        let refused = "select count(*) from webhook_deliveries where http_status = 401";
+        eventually("the refusals are recorded", || {
+            server.count(refused, &[]) == 2
+        });
+
+        // The refusals began long before the window of the next scheduled run.
+        server.edit(&format!(
+            "update webhook_deliveries set received_at = {} where id = 2",
+            api.event(2).at_ms
+        ));
+        server.reconfigure(&api.source(&format!("{START}{RECORD}")));
+        server.reload();
+        api.deliver(4);
+        let status = |server: &Server| String::from_utf8(server.run(&["status"]).stdout).unwrap();
+        eventually("they are owed", || {
+            status(&server).contains("refused 2 deliveries")
+        });
+
+        if is_scheduled {
+            server.edit(&format!(
+                "insert into webhook_reconciliations (source, api_host, checked_until) \
+                 values ('shop', '', {})",
+                now_ms() - 2000
+            ));
+            let schedule = format!("{START}{EVERY_SECOND}reconcile.overlap = '1m'\n{RECORD}");
+            server.reconfigure(&api.source(&schedule));
+            server.reload();
+        } else {
+            let verdict = status(&server);
+            let mut commands = verdict.split('`');
+            let advice = commands.find_map(|text| text.strip_prefix("sekali reconcile"));
+            let flags = Vec::from_iter(advice.unwrap().split_whitespace());
+            server
+                .start
+                .succeeds(&[&["reconcile"], &flags[..]].concat());
+        }
+        eventually("they are settled", || {
+            status(&server).starts_with("All is well")
+        });
+        server.wait_applied();
+        assert_eq!(server.count("select count(*) from applied", &[]), 4);
+    }
 }
 
 #[test]

@@ -5,12 +5,23 @@ use crate::support::{Shop, TestStore, assert_has, eventually, hook, on_each_stor
 
 on_each_store! {
     refusals_that_were_not_kept_stay_in_the_verdict_until_they_are_settled;
+    a_refusal_is_owed_until_its_body_arrives;
 }
 
 const PROVIDERS_SECRET: &str = "fake-secret-that-the-provider-has";
 
+/// Makes the node look at its deliveries every second.
+const ALERTS: &str = "[alerts]
+    every = '1s'
+    effect = [{ kind = 'message', to = 'ops' }]
+    [[destination]]
+    id = 'ops'
+    kind = 'file'
+    path = 'alerts.jsonl'";
+
 fn serve(store: &TestStore, keep: usize) -> Shop<'_> {
     let config = SHOP.replace("map = ", &format!("keep_rejected = {keep}\nmap = "));
+    let config = format!("{config}{ALERTS}");
     let start = receiver(store, &config).env("CORRECTED", PROVIDERS_SECRET);
     Shop::serve(store, start)
 }
@@ -72,31 +83,71 @@ fn refusals_that_were_not_kept_stay_in_the_verdict_until_they_are_settled(store:
     assert_eq!(stored.filter(|row| !row["event_seq"].is_null()).count(), 4);
 
     shop.server.restart();
-    shop.wait_for_status("refused 8 deliveries while its secret was wrong");
+    shop.wait_for_status("refused 8 deliveries with a wrong signature");
     shop.succeeds("refusals settle orders");
     shop.server.reload();
     assert_has(&shop.succeeds("status"), "All is well");
 }
 
-#[test]
-fn without_kept_requests_a_reload_that_ends_the_refusals_counts_them() {
-    let store = TestStore::sqlite();
-    let shop = serve(&store, 0);
+fn a_refusal_is_owed_until_its_body_arrives(store: &TestStore) {
+    let shop = serve(store, 0);
     refuse(&shop, 3);
     correct_secret(&shop);
-    assert_eq!(pay(&shop, 3), 202);
-    shop.wait_for_status("refused 3 deliveries while its secret was wrong");
+    assert_eq!(pay(&shop, 0), 202);
+    shop.wait_for_status("refused 2 deliveries with a wrong signature");
+
+    for (order, status) in [(1, "refused 1 delivery"), (2, "All is well")] {
+        assert_eq!(pay(&shop, order), 202);
+        shop.wait_for_status(status);
+    }
 }
 
 #[test]
-fn nothing_is_owed_if_every_refusal_was_kept() {
+fn kept_requests_are_owed_until_they_are_admitted() {
     let store = TestStore::sqlite();
     let shop = serve(&store, 9);
     refuse(&shop, 3);
     correct_secret(&shop);
-    shop.succeeds("refusals admit --all");
-    assert_eq!(shop.settled("select count(*) from ledger"), "3");
+    assert_eq!(pay(&shop, 3), 202);
+    shop.wait_for_status("refused 3 deliveries with a wrong signature");
+
+    shop.succeeds(&shop.remedy("refusals admit"));
+    assert_eq!(shop.settled("select count(*) from ledger"), "4");
     assert_has(&shop.succeeds("status"), "All is well");
+}
+
+#[test]
+fn a_kept_request_is_still_owed_when_it_is_gone() {
+    let store = TestStore::sqlite();
+    let shop = serve(&store, 2);
+    refuse(&shop, 1);
+    correct_secret(&shop);
+    shop.wait_for_status("refused 1 delivery with a wrong signature");
+
+    store.run("delete from webhook_rejected_requests; delete from webhook_deliveries");
+    assert_eq!(pay(&shop, 1), 202);
+    shop.server.reload();
+    assert_has(&shop.fails("status"), "refused 1 delivery");
+}
+
+#[test]
+fn a_long_run_of_refusals_is_owed_if_it_ends_at_the_provider() {
+    let store = TestStore::sqlite();
+    let shop = serve(&store, 2);
+    refuse(&shop, 3);
+    shop.wait_for_status("6 of 6 deliveries had a wrong signature");
+
+    // Once two rounds of the history have begun after the refusals, one of them has ended.
+    for count in [7, 8] {
+        assert_eq!(pay(&shop, 0), 401);
+        let summed_up = "webhook_deliveries where http_status = 401 \
+            and id <= (select last_id from webhook_cursors where name = 'webhook_deliveries')";
+        eventually("a round has begun", || shop.count(summed_up) == count);
+    }
+
+    store.run("update webhook_deliveries set received_at = received_at - 600000 where id = 1");
+    send(&shop, &event("genuine", 1, "paid"));
+    shop.wait_for_status("refused 3 deliveries with a wrong signature");
 }
 
 #[test]

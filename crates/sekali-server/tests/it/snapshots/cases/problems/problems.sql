@@ -17,8 +17,8 @@ insert into webhook_nodes (id, seen_at, report) select 'b', later, json_object('
             'unusable_count', 2, 'unusable', json('[{"tenant": "7", "cause": "the secret is null or empty"}]'),
             'refused_count', 1, 'refused', json_array(json_object('tenant', '9', 'reason', 'signature_wrong', 'at', long_ago))),
         'closed-shops', json_object('read_at', long_ago, 'tenants', 0))) from fixed;
-insert into webhook_outages select 'deliveries_lost', 'silent', long_ago, 'a', long_ago + 5000, 2, null from fixed;
-insert into webhook_outages select 'no_server', '', hours_ago - 60000, 'a', hours_ago, 0, null from fixed;
+insert into webhook_outages (kind, subject, first_at, node_id, last_at, refused, cause) select 'deliveries_lost', 'silent', long_ago, 'a', long_ago + 5000, 2, null from fixed;
+insert into webhook_outages (kind, subject, first_at, node_id, last_at, refused, cause) select 'no_server', '', hours_ago - 60000, 'a', hours_ago, 0, null from fixed;
 
 -- wrong_signatures and deliveries_rejected
 insert into webhook_deliveries (received_at, source, outcome, reason, http_status, signature_valid, duration_us)
