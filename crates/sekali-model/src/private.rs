@@ -110,6 +110,20 @@ pub fn may_have_private(body: &[u8], paths: &[Pointer]) -> bool {
     !paths.is_empty() || NAME.as_ref().is_none_or(|name| name.is_match(body))
 }
 
+/// Hides each [`CLIENT_SECRET`] in the value of a column, which may be a whole object as JSON.
+pub fn without_client_secrets(text: String) -> String {
+    if !may_have_private(text.as_bytes(), &[]) {
+        return text;
+    }
+    match Json::parse(text.as_bytes()) {
+        Ok(mut json) => {
+            hide(&mut json, &[]);
+            json.to_string()
+        }
+        Err(_) => HIDDEN.to_owned(),
+    }
+}
+
 /// Calls `change` on each private value: those at the paths, their former values, and each
 /// [`CLIENT_SECRET`].
 fn visit_private(json: &mut Json<'_>, paths: &[Steps<'_>], change: &mut dyn FnMut(&mut Json<'_>)) {

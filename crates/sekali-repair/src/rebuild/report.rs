@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali_model::private::HIDDEN;
+use sekali_model::private::{HIDDEN, without_client_secrets};
 use serde::Serialize;
 
 /// How many examples are kept of each kind of change.
@@ -96,7 +96,7 @@ impl RebuildReport {
     ) {
         let mut has_changed = false;
         for (name, is_private, texts) in columns {
-            let [before, after] = texts.map(|text| match text {
+            let [before, after] = texts.map(|text| match text.map(without_client_secrets) {
                 None => "NULL".to_owned(),
                 Some(_) if is_private => HIDDEN.to_owned(),
                 Some(text) if text.chars().count() > MAX_VALUE_CHARS => format!(

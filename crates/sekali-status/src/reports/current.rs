@@ -12,7 +12,7 @@ use sekali_engine::store::{ReadPast, decode_origins};
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
-use sekali_model::private::{CLIENT_SECRET, HIDDEN, Private};
+use sekali_model::private::{CLIENT_SECRET, HIDDEN, Private, without_client_secrets};
 use sekali_model::timings::Timeout;
 use sekali_order::{OrderedTable, RowOrigins};
 use sekali_sources::{
@@ -279,11 +279,12 @@ impl<'a> RowReader<'a> {
                 value: if is_hidden {
                     Some(HIDDEN.to_owned())
                 } else {
-                    value
+                    value.map(without_client_secrets)
                 },
                 event_id: origin.map(|origin| origin.event_id.clone()),
                 event_seq: origin.and(event).map(|event| event.seq),
-                instead_of: is_overwritten.then(|| written.unwrap_or_else(|| "null".to_owned())),
+                instead_of: is_overwritten
+                    .then(|| written.map_or_else(|| "null".to_owned(), without_client_secrets)),
                 column,
             });
         }

@@ -276,6 +276,38 @@ fn the_index_finds_an_address_until_it_is_erased_or_pruned(store: &TestStore) {
 }
 
 #[test]
+fn a_client_secret_in_a_column_is_hidden_without_its_body() {
+    let effect = "
+        [[source.effect]]
+        kind = 'upsert'
+        when = ['payment_intent.created']
+        table = 'payers'
+        key.email = '/data/object/id'
+        columns = { name = '/data/object/client_secret', details = '/data/object' }";
+    let store = TestStore::sqlite();
+    let console = open(&store, &format!("{STRIPE}{effect}{ADMIN}"));
+    let intent =
+        json!({ "object": "payment_intent", "id": "pi_1", "client_secret": "fake_client_secret" });
+    let event = stripe_event("evt_1", "payment_intent.created", &intent);
+    send(&console.server, &event);
+    store.wait_applied();
+
+    store.run(
+        r#"update payers set name = 'fake_client_secret_2', details = '{"client_secret":"fake_client_secret_2"}'"#,
+    );
+    let preview = ["rebuild", "payers", "--dry-run"];
+    let preview = console.server.start.succeeds(&preview);
+    assert_has(&preview, r#"{\"client_secret\":\"•••\"}"#);
+    assert!(!preview.contains("fake_client_secret"), "{preview}");
+
+    store.run("delete from webhook_payloads");
+    let pages = crawl(&console, &console.token("ada", "operator"));
+    let all = String::from_iter(pages.into_iter().map(|(_, page)| page));
+    assert_has(&all, "client_secret&quot;:&quot;•••");
+    assert!(!all.contains("fake_client_secret"));
+}
+
+#[test]
 fn a_tokens_name_tells_it_apart_in_the_audit_log() {
     let store = TestStore::sqlite();
     let console = open(&store, &format!("{STRIPE}{ADMIN}"));

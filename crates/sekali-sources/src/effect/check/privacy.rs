@@ -3,9 +3,9 @@
 //! Redacting a body is not enough for a value that is read from a table, because the body may be
 //! gone.
 
-use sekali_model::private::holds_former_values;
+use sekali_model::private::{CLIENT_SECRET, holds_former_values};
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_verify::{MapRule, Pointer, ValueSource, ValueSources};
+use sekali_verify::{MapRule, Path, Pointer, ValueSource, ValueSources};
 
 use crate::effect::{ValueDefinition, ValuePath};
 use crate::source::Source;
@@ -27,7 +27,21 @@ impl ValueDefinition {
                 .iter()
                 .any(|place| private.iter().any(|hidden| overlaps(place, hidden))),
         };
-        !private.is_empty() && self.paths().any(may_read)
+        let is_hidden = !private.is_empty() && self.paths().any(may_read);
+        is_hidden || self.paths().any(reads_client_secret)
+    }
+}
+
+/// Returns whether a path names a [`CLIENT_SECRET`], which is private without being listed.
+fn reads_client_secret(path: &ValuePath) -> bool {
+    let is_secret = |path: &Path| path.to_string().ends_with(CLIENT_SECRET);
+    match path {
+        ValuePath::Item(path) => is_secret(path),
+        ValuePath::Jq(filter) => filter.text().contains(CLIENT_SECRET),
+        _ => path.places().iter().any(|place| match place {
+            ValueSource::Body(path) | ValueSource::Above(_, path) => is_secret(path),
+            _ => false,
+        }),
     }
 }
 

@@ -9,7 +9,7 @@ use sekali_db::{
     Cell, ChildFinder, Conn, ConvertedRow, Likeness, RowFinder, is_same_document_without,
     is_same_table,
 };
-use sekali_model::private::HIDDEN;
+use sekali_model::private::{HIDDEN, without_client_secrets};
 use sekali_order::RowChange;
 use sekali_sources::{NoRow, ObjectForm, Source};
 
@@ -256,7 +256,7 @@ impl Slot<'_> {
                         if is_private {
                             Some(HIDDEN.to_owned())
                         } else {
-                            text.map(Into::into)
+                            text.map(|text| without_client_secrets(text.into()))
                         }
                     });
                     self.row.incidental.retain(|other| other != name);
