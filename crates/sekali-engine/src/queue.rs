@@ -8,3 +8,5 @@ pub(crate) mod group;
 pub mod lock;
 pub(crate) mod poller;
 pub(crate) mod wake;
+
+pub use poller::time_to_notice;

@@ -10,10 +10,10 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::admit::identify::restore;
 use sekali_engine::admit::readmit::{ReadmissionResult, Readmit};
+use sekali_engine::queue::time_to_notice;
 use sekali_engine::store::replays::ReplayNamed;
 use sekali_engine::store::{ChangeReplay, ChooseReplayed, ReadOutcome, ReplayScope, VariantRow};
 use sekali_model::clock::Clock;
-use sekali_model::limits::Limits;
 use sekali_model::reason::ReplayStatus;
 use sekali_sources::app::FORWARD;
 use sekali_sources::{Effect, Source, Sources};
@@ -239,8 +239,7 @@ pub async fn pause_destination(store: &Store, actor: &Actor, id: &str) -> Result
         reason: actor.why.clone(),
     };
     actor.commit(store, "destination.pause", id, change).await?;
-    // A node notices at its next poll. Only an idle one that gets no notifications takes longer.
-    tokio::time::sleep(Limits::default().poll.mul_f32(1.25)).await;
+    tokio::time::sleep(time_to_notice(store)).await;
     Ok(())
 }
 

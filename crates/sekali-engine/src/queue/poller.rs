@@ -2,7 +2,7 @@
 //! queued.
 //!
 //! One task looks for all such work with one statement, every
-//! [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks concerned. The poller backs
+//! [`Limits::poll`], and wakes the tasks concerned. The poller backs
 //! off while it is idle, and sleeps longer if notifications can reach it. It never sleeps past a
 //! due time that it knows. Nor does it sleep longer than a lease, so it sees every other node's
 //! lease before that lease ends.
@@ -13,6 +13,7 @@ use sekali_db::Store;
 use sekali_model::backoff::Backoff;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
+use sekali_model::limits::Limits;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -36,6 +37,18 @@ const SLOW_POLL: Duration = Duration::from_millis(250);
 /// After a slow or failed poll, polling stops for this many intervals.
 /// Every subscriber is woken once per interval instead.
 const BLIND_ROUNDS: u32 = 10;
+
+/// Returns how long it takes until every node has noticed what a command has announced.
+///
+/// The command cannot know whether notifications reach the nodes, which a pooler prevents too.
+pub fn time_to_notice(store: &Store) -> Duration {
+    let intervals = if store.is_alone() {
+        1
+    } else {
+        MAX_BACKOFF_WITHOUT_NOTIFICATIONS
+    };
+    Limits::default().poll * intervals + SLOW_POLL
+}
 
 /// A task that the poller wakes.
 #[derive(Clone)]
