@@ -268,7 +268,7 @@ async fn start_form(
                 form.inline method="post" action="/replays" {
                     (form_key(visitor)) (hidden_fields(&kept))
                     input type="hidden" name="before" value=(preview.end_seq);
-                    (effect_fields(&preview))
+                    @if to.is_none() { (effect_fields(&preview)) }
                     (why("why", true))
                     button.primary { "Replay" }
                 }

@@ -30,6 +30,7 @@ use super::timeout::WORKER_TIMEOUT;
 
 mod leased_message;
 mod predecessor;
+mod repeats;
 mod rivals;
 mod settle;
 

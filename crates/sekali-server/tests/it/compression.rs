@@ -80,6 +80,7 @@ fn every_reader_gets_the_exact_bytes(store: &TestStore) {
         "replay",
         "--id",
         "e-1",
+        "--yes",
         "--to",
         "app",
         "--because",

@@ -171,7 +171,7 @@ fn no_replay_runs_an_event_whose_order_is_undecodable() {
         let command = format!("events replay --source people --because test {how}");
         server.start.succeeds(&Vec::from_iter(command.split(' ')));
     };
-    replay("--to out");
+    replay("--to out --yes");
     eventually("it is skipped", || {
         server.log().contains("replay.event_skipped")
     });
@@ -227,6 +227,7 @@ fn every_reader_names_a_body_that_is_valid_but_altered() {
         "replay",
         "--source",
         "people",
+        "--yes",
         "--to",
         "out",
         "--because",

@@ -11,6 +11,7 @@ use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
 
 use super::predecessor::PREDECESSOR;
+use super::repeats::discard_failed_repeats;
 use crate::store::chunks::ChunkRemainder;
 use crate::store::queue::MESSAGES;
 use crate::store::timeout::WORKER_TIMEOUT;
@@ -340,6 +341,8 @@ impl Transaction for SettleMessages {
                 return Err(Error::LostLease { seq });
             }
         }
+
+        discard_failed_repeats(conn, &self.settled).await?;
 
         // This must follow the writes above, which may have scheduled the messages to wake.
         wake(conn, &rows.finished, now_ms).await?;

@@ -8,7 +8,7 @@
 //! | [`IgnoredLive`]       | all effects                              | live events that a test source ignored  |
 //! | [`AllEffects`]        | all effects                              | finished and failed events              |
 //! | [`Effects`]           | the named effects                        | finished events that one of them matches |
-//! | [`Destination`]       | nothing; the worker plans their messages | finished events                         |
+//! | [`Destination`]       | only their messages to it               | finished events                         |
 //!
 //! [`Failed`]: ReplayScope::Failed
 //! [`IgnoredLive`]: ReplayScope::IgnoredLive
@@ -132,7 +132,7 @@ pub struct EffectRun {
 pub struct EventChoice {
     /// The event's sequence number.
     pub seq: i64,
-    /// What runs for the event, or why it is left out. A retry and a delivery list no effects.
+    /// What runs for the event, or why it is left out. A retry lists no effects.
     pub effects: Result<Vec<EffectRun>, Omission>,
     past: EventPast,
 }
@@ -226,7 +226,6 @@ impl ChooseReplayed {
             ReplayScope::IgnoredLive if past.before.detail != Some(Detail::LiveIgnored) => {
                 return Err(Omission::NotLive);
             }
-            ReplayScope::IgnoredLive | ReplayScope::AllEffects => {}
             // If only some effects ran for a failed event, it would be finished without the others.
             ReplayScope::Effects(_) | ReplayScope::Destination(_) if has_failed => {
                 return Err(Omission::Unfinished);
@@ -237,7 +236,7 @@ impl ChooseReplayed {
                     return Err(Omission::Unmatched);
                 }
             }
-            ReplayScope::Destination(_) => effects.clear(),
+            ReplayScope::IgnoredLive | ReplayScope::AllEffects | ReplayScope::Destination(_) => {}
         }
 
         // If only its messages were dismissed, the event's row still belongs in a new table.
@@ -271,25 +270,35 @@ impl ChooseReplayed {
             .as_ref()
             .filter(|names| names.iter().all(is_configured));
         let is_named = matches!(self.scope, ReplayScope::Effects(_));
+        let sends_to = self.scope.destination();
 
         let mut runs = Vec::new();
         for effect in source.effects_for(&past.event_type) {
-            if !is_allowed(effect, past.allowed_effects) {
+            let is_in_scope = sends_to.is_none_or(|to| effect.destination() == Some(to));
+            if !is_in_scope || !is_allowed(effect, past.allowed_effects) {
                 continue;
             }
 
-            // An ordered effect finds the event late or applied, unless it is named for the
-            // entity's newest event, or the entity's order was reset.
-            let passes_order =
-                !effect.is_ordered() || past.is_entity_reset || is_named && !past.is_superseded;
             let is_lacking = ran.is_some_and(|names| !names.contains(effect.name()));
+            let messages = Vec::from_iter(past.messages_of(effect));
             // A variant reports the same change as its original, for which the effect has run.
-            let has_run = !is_lacking || past.is_accepted_variant;
+            let has_run = !is_lacking || !messages.is_empty() || past.is_accepted_variant;
+
+            let runs_again = if sends_to.is_some() {
+                // An application skips an event for which it has a receipt.
+                // A message that takes the place of dead letters is the first to arrive.
+                let replaces = !messages.is_empty() && messages.iter().all(|one| one.is_given_up);
+                !effect.is_for_app() && !replaces
+            } else {
+                // An ordered effect finds the event late or applied, unless it is named for the
+                // entity's newest event, or the entity's order was reset.
+                !effect.is_ordered() || past.is_entity_reset || is_named && !past.is_superseded
+            };
             runs.push(EffectRun {
                 name: effect.name().to_owned(),
                 needs_confirmation: effect.needs_confirmation(),
                 is_lacking,
-                is_repeat: effect.needs_confirmation() && has_run && passes_order,
+                is_repeat: effect.needs_confirmation() && has_run && runs_again,
             });
         }
 
@@ -297,7 +306,7 @@ impl ChooseReplayed {
             past.allowed_effects,
             AllowedEffects::All | AllowedEffects::RowsAndLatest
         );
-        if source.forward().is_some() && may_be_forwarded {
+        if source.forward().is_some() && may_be_forwarded && sends_to.is_none() {
             let was_accepted =
                 past.was_applied && past.state.reason != Some(Reason::MessageRefused);
             runs.push(EffectRun {

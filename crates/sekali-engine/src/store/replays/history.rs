@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
-use sekali_db::{Conn, Kind};
+use sekali_db::{Conn, Kind, from_row};
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::replayed::StateBeforeReplay;
+use sekali_sources::Effect;
 
 use crate::detail_columns;
 use crate::store::attempts::{RecordedDecision, decode_decisions};
@@ -41,6 +42,17 @@ pub(super) struct EventPast {
     pub(super) considered: BTreeSet<String>,
     /// Whether any attempt has applied it.
     pub(super) was_applied: bool,
+    /// Its stored messages, including those of a replay to a destination, which runs no effect.
+    pub(super) messages: Vec<PastMessage>,
+}
+
+/// A message that an event has had.
+#[derive(Clone, Debug)]
+pub(super) struct PastMessage {
+    pub(super) destination: String,
+    pub(super) effect: String,
+    /// Whether it is a dead letter, or was discarded.
+    pub(super) is_given_up: bool,
 }
 
 static EVENTS: Select = Select::new(
@@ -58,6 +70,13 @@ static EVENTS: Select = Select::new(
 static ATTEMPTS: Select = Select::new(
     "id, attempt, status, reason, decisions",
     "webhook_attempts",
+    "inbox_seq = {0}",
+    &[Kind::Int],
+);
+
+static MESSAGES: Select = Select::new(
+    "destination, effect, processing_status",
+    "webhook_outbox",
     "inbox_seq = {0}",
     &[Kind::Int],
 );
@@ -93,6 +112,18 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
     let mut histories = Vec::from_iter(seqs.iter().map(|_| Vec::new()));
     for (index, row) in rows {
         histories[index].push(row);
+    }
+
+    let rows = conn.select_all(&MESSAGES, &keys, |index, row| {
+        let status: Option<Status> = row.get("processing_status")?;
+        let is_given_up = matches!(status, Some(Status::DeadLetter | Status::Discarded));
+        let message =
+            from_row!(row => PastMessage { destination, effect, is_given_up: is_given_up });
+        Ok((index, message))
+    });
+    let mut messages = vec![Vec::new(); seqs.len()];
+    for (index, message) in rows.await.step(STEP)? {
+        messages[index].push(message);
     }
 
     let events = conn.select_all(&EVENTS, &keys, |index, row| {
@@ -137,12 +168,24 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
                 .map(|decision| decision.effect)
                 .collect(),
             was_applied,
+            messages: messages[index].clone(),
             state,
         })
     });
     let mut events = events.await.step(STEP)?;
     events.sort_unstable_by_key(|event| event.seq);
     Ok(events)
+}
+
+impl EventPast {
+    /// Lists the messages that an effect would write again.
+    /// An event reaches an application once, whichever effects name it.
+    pub(super) fn messages_of(&self, effect: &Effect) -> impl Iterator<Item = &PastMessage> {
+        self.messages.iter().filter(move |message| {
+            effect.destination() == Some(&message.destination)
+                && (effect.is_for_app() || effect.name() == message.effect)
+        })
+    }
 }
 
 impl HistoryRow {

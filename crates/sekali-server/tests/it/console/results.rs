@@ -253,7 +253,7 @@ fn only_a_replay_replaces_a_message_and_no_retry_sends_it_twice(store: &TestStor
     );
 
     is_mended.store(true, Ordering::Relaxed);
-    run("events replay --id replayed --to crm --because test --wait");
+    run("events replay --id replayed --to crm --yes --because test --wait");
     settle(store);
     assert_has(
         &run("events show replayed"),

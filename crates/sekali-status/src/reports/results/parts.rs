@@ -380,7 +380,8 @@ fn message_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<Result
             };
             ResultPart::new(state, words).with_error(&message.text)
         }
-        _ if message.is_replaced => return Vec::new(),
+        // Another message has done its work: a later one, or the one that it failed to repeat.
+        _ if message.is_replaced || message.reason == Some(Reason::Replayed) => return Vec::new(),
         _ => ResultPart::new(PartState::Dismissed, format!("discarded for {to}")),
     };
     vec![part]
