@@ -99,6 +99,7 @@ pub(crate) use outbox::{
     SettledMessage, WrittenMessages, has_message, has_pending_message, read_handler_positions,
     write_messages,
 };
+pub(crate) use past::read_considered_effects;
 pub use past::{
     AppliedEffects, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent, find_entity,
     find_event, find_event_seq,

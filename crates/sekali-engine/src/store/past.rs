@@ -168,17 +168,10 @@ impl Transaction for ReadAppliedEffects {
     const STEP: &'static str = "read which effects events had";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const DECISIONS: &str = "select decisions from webhook_attempts where inbox_seq = ? and status = 'processed' \
-            order by id desc limit 50";
         let mut effects = HashMap::new();
         for seq in &self.seqs {
-            let attempts = conn
-                .query_column::<String>(DECISIONS, &[(*seq).into()])
-                .await
-                .step(Self::STEP)?;
-            let applied: AppliedEffects = attempts
-                .into_iter()
-                .flat_map(|json| decode_decisions::<RecordedDecision>(*seq, &json))
+            let applied: AppliedEffects = read_decisions(conn, *seq)
+                .await?
                 .filter(RecordedDecision::has_run)
                 .map(|stored| (stored.effect, stored.columns))
                 .collect();
@@ -186,4 +179,22 @@ impl Transaction for ReadAppliedEffects {
         }
         Ok(effects)
     }
+}
+
+/// Reads the names of the effects about which an event's attempts have decided anything.
+pub(crate) async fn read_considered_effects(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<String>> {
+    let decisions = read_decisions(conn, seq).await?;
+    Ok(decisions.map(|decision| decision.effect).collect())
+}
+
+/// Reads the decisions of the attempts that applied an event, newest first.
+async fn read_decisions(
+    conn: &mut Conn<'_>,
+    seq: i64,
+) -> Result<impl Iterator<Item = RecordedDecision> + use<>> {
+    const DECISIONS: &str = "select decisions from webhook_attempts where inbox_seq = ? and status = 'processed' \
+        order by id desc limit 50";
+    let attempts = conn.query_column::<String>(DECISIONS, &[seq.into()]).await;
+    let attempts = attempts.step(ReadAppliedEffects::STEP)?.into_iter();
+    Ok(attempts.flat_map(move |json| decode_decisions(seq, &json)))
 }

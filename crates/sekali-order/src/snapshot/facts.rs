@@ -51,6 +51,8 @@ pub struct Facts<'s> {
     /// See [`MissingFact::Ran`]. `None` if it is unknown, because the attempts are pruned or one of
     /// the effects has been renamed.
     pub ran: HashMap<i64, Option<Vec<String>>>,
+    /// See [`MissingFact::Considered`]. `None` if it is unknown, for the same reasons.
+    pub considered: HashMap<i64, Option<Vec<String>>>,
     /// See [`MissingFact::Answer`].
     pub answers: HashMap<InboxQuery, bool>,
     /// Whether a lookup finds each row.
@@ -177,6 +179,11 @@ impl<'s> Facts<'s> {
             Some(admission) => self.past(admission.seq),
             None => Ok(None),
         }
+    }
+
+    /// Answers [`MissingFact::Considered`].
+    pub(crate) fn considered(&self, seq: i64) -> Result<Option<&[String]>> {
+        known(&self.considered, &seq, || MissingFact::Considered(seq)).map(Option::as_deref)
     }
 
     fn answer(&self, query: &InboxQuery) -> Result<bool> {

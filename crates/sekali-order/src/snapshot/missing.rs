@@ -50,6 +50,9 @@ pub enum MissingFact {
     Past(i64),
     /// The names of the effects that ran for the event with this number.
     Ran(i64),
+    /// The names of the effects that have had their turn for the event with this number, whether or
+    /// not they changed a row.
+    Considered(i64),
     /// The answer to a question about the inbox.
     Answer(InboxQuery),
     /// Something in a user's table, for the event's plan with this index.

@@ -30,7 +30,7 @@
 //! }
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_model::order::Position;
@@ -399,17 +399,11 @@ impl EntityOrigins {
         self.tables.get(table).unwrap_or(&self.unlisted)
     }
 
-    /// Returns the event that counts as the origin of a table only because the table is not listed.
-    pub(crate) fn assumed_origin(&self, table: &str) -> Option<&Position> {
-        if self.tables.contains_key(table) {
-            return None;
-        }
-        self.events.get(self.unlisted.newest?)
-    }
-
-    /// Records that no event has written a table.
-    pub(crate) fn forget(&mut self, table: &str) {
-        self.tables.insert(table.to_owned(), TableRow::default());
+    /// Records that the events with these indexes have never written a table.
+    pub(crate) fn forget(&mut self, table: &str, mapped: &[String], events: &BTreeSet<usize>) {
+        let keep = |origin: &usize| Some(*origin).filter(|origin| !events.contains(origin));
+        let wiped = self.table_row(table).wiped.as_ref().and_then(keep);
+        self.set_row(table, mapped, &self.row(table).map(keep), wiped);
     }
 
     /// Returns the origins of the row in a table, as indexes into [`Self::events`].

@@ -444,6 +444,7 @@ impl World {
                 };
                 facts.past.insert(seq, past);
             }
+            MissingFact::Considered(_) => unreachable!("no replay here has a new effect"),
             MissingFact::Ran(seq) => _ = facts.ran.insert(seq, Some(self.stored(seq).ran.clone())),
 
             MissingFact::Answer(question) => {

@@ -3,6 +3,8 @@
 //! That crate does no I/O. It answers a question from the snapshot, or names the facts that the
 //! snapshot lacks. [`SnapshotLoader::ask`] loads those and asks again, until it gets an answer.
 
+use std::collections::HashMap;
+
 use foldhash::HashSet;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction as _};
@@ -18,7 +20,8 @@ use crate::apply::prepare::prepare_stored;
 use crate::store::origins::{find_admission, was_requeued};
 use crate::store::{
     ReadAppliedEffects, find_entity, find_event, history, is_any_waiting, is_other_held,
-    missing_versions, read_attempts, read_entity, recent_events, undecodable, waiting_since,
+    missing_versions, read_attempts, read_considered_effects, read_entity, recent_events,
+    undecodable, waiting_since,
 };
 
 impl<'s> SnapshotLoader<'s> {
@@ -182,8 +185,15 @@ impl<'s> SnapshotLoader<'s> {
                     self.snapshot.facts.payloads.insert(seq, payload);
                 }
                 MissingFact::Ran(seq) => {
-                    let ran = self.effects_that_ran(conn, seq).await?;
+                    let applied = ReadAppliedEffects { seqs: vec![seq] }.run(conn).await?;
+                    let names = applied.into_values().flat_map(HashMap::into_keys).collect();
+                    let ran = self.known_effects(conn, seq, names).await?;
                     self.snapshot.facts.ran.insert(seq, ran);
+                }
+                MissingFact::Considered(seq) => {
+                    let names = read_considered_effects(conn, seq).await?;
+                    let considered = self.known_effects(conn, seq, names).await?;
+                    self.snapshot.facts.considered.insert(seq, considered);
                 }
                 MissingFact::Past(seq) => {
                     let past = self.past_event(conn, seq).await?;
@@ -227,18 +237,20 @@ impl<'s> SnapshotLoader<'s> {
         Ok(event.and_then(|event| Some(self.sources.get(&event.source)?.mapping.payload(event))))
     }
 
-    /// Returns the names of the effects that ran for a stored event.
+    /// Returns the names of effects that a stored event's attempts have, if they can be relied on.
     ///
-    /// Returns `None` if that is not known: the attempts name no effect, as after pruning, or the
-    /// source has lost one of the names.
-    async fn effects_that_ran(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<String>>> {
+    /// They cannot if there are none, as after pruning, or if the source has lost one of them.
+    async fn known_effects(
+        &self,
+        conn: &mut Conn<'_>,
+        seq: i64,
+        names: Vec<String>,
+    ) -> Result<Option<Vec<String>>> {
         let entity = find_entity(conn, seq).await?;
         let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {
             return Ok(None);
         };
 
-        let mut applied = ReadAppliedEffects { seqs: vec![seq] }.run(conn).await?;
-        let names = Vec::from_iter(applied.remove(&seq).unwrap_or_default().into_keys());
         let exists = |name: &String| source.effects.iter().any(|effect| effect.name() == name);
         let is_known = !names.is_empty() && names.iter().all(exists);
         Ok(if is_known { Some(names) } else { None })

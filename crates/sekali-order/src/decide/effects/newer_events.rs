@@ -135,22 +135,14 @@ impl<'a, 's> NewerEvents<'a, 's> {
         if writes == LimitingWrites::Configured {
             return Ok(true);
         }
-        match effects_that_ran(self.facts, past)? {
+        let seq = past.origin.seq;
+        match known(&self.facts.ran, &seq, || MissingFact::Ran(seq))? {
             Some(names) => Ok(names.iter().any(|name| name == effect)),
             // The attempts are pruned, or an effect has been renamed.
             // This effect may have run under another name.
             None => Ok(true),
         }
     }
-}
-
-/// Returns the names of the effects that have run for a stored event, if they are known.
-pub(super) fn effects_that_ran<'f>(
-    facts: &'f Facts<'_>,
-    past: &PastEvent<'_>,
-) -> Result<&'f Option<Vec<String>>> {
-    let seq = past.origin.seq;
-    known(&facts.ran, &seq, || MissingFact::Ran(seq))
 }
 
 /// Returns what is left of a late event's allowed changes, if a newer event has made `newer_write`

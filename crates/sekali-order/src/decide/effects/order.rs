@@ -17,13 +17,14 @@
 //!
 //! A replay that runs an effect afresh lifts some of these limits. See [`EventOrder::begin_plan`].
 
+use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use sekali_model::order::EffectOrder;
 
 use super::comparer::OriginComparer;
-use super::newer_events::{LimitingWrites, NewerEvents, effects_that_ran};
+use super::newer_events::{LimitingWrites, NewerEvents};
 use crate::decide::entity::EntityBefore;
 use crate::decide::entity::tie::PositionedEvent;
 use crate::decision::Comparison;
@@ -243,12 +244,7 @@ impl<'a, 's> EventOrder<'a, 's> {
     /// Adjusts the limits to a plan that a replay runs. Call it before the plan is decided.
     ///
     /// A plan that [runs afresh](Plan::runs_afresh) may overwrite the event's own values.
-    ///
-    /// A [new](Plan::is_new) effect may have a table that is newer than the stored origins. Those
-    /// name an origin for every table that they do not list, so that one has to be forgotten.
-    ///
-    /// Example: an order is paid and then shipped. The user adds the table `payments`, which only
-    /// the payment writes. The origins say that the shipment wrote it, and would leave it empty.
+    /// A [new](Plan::is_new) one is not held back by origins that have never written its table.
     pub(super) fn begin_plan(&mut self, plan: &Plan<'s>) -> Result<()> {
         self.limiting_writes = if plan.is_new {
             LimitingWrites::Configured
@@ -256,20 +252,16 @@ impl<'a, 's> EventOrder<'a, 's> {
             LimitingWrites::Made
         };
 
-        let unwritten_table = if plan.is_new {
-            self.unwritten_table(plan)?
-        } else {
-            None
-        };
+        if plan.is_new {
+            self.forget_false_origins(plan)?;
+        }
+
         let has_changed = self.overwrites_own != plan.runs_afresh;
         self.overwrites_own = plan.runs_afresh;
         let Some(entity) = &mut self.entity else {
             return Ok(());
         };
 
-        if let Some(table) = unwritten_table {
-            entity.origins.forget(&table.name);
-        }
         if has_changed {
             let mut origins = entity.origins_before.events().iter();
             let own_id = &self.event.position.event_id;
@@ -280,39 +272,60 @@ impl<'a, 's> EventOrder<'a, 's> {
         Ok(())
     }
 
-    /// Returns a plan's table if the event that counts as its origin has certainly not written it.
+    /// Forgets those origins of a plan's table that have certainly not written it.
     ///
-    /// A table stays as it is if a live event has written a part of its row since it was added.
-    /// The other columns then keep a false origin, and only a rebuild fills them.
-    fn unwritten_table(&self, plan: &Plan<'s>) -> Result<Option<&'s OrderedTable>> {
+    /// A table that is newer than the stored origins is not listed in them, so it has inherited an
+    /// origin. If a live event has written some of its columns since, the others still have that.
+    ///
+    /// Example: an order is paid and then shipped. The user adds the table `payments`, which only
+    /// the payment writes. The origins say that the shipment wrote it, and would leave it empty.
+    fn forget_false_origins(&mut self, plan: &Plan<'s>) -> Result<()> {
         let source = &self.event.source;
         let table = plan.key().and_then(|key| source.table(key.table));
         let (Some(table), Some(entity)) = (table, &self.entity) else {
-            return Ok(None);
-        };
-        let Some(origin) = entity.origins.assumed_origin(&table.name) else {
-            return Ok(None);
+            return Ok(());
         };
         if table.has_opaque_writes || table.has_transitions {
-            return Ok(None);
+            return Ok(());
         }
 
+        // What an earlier plan of this event has written has an index beyond the stored origins.
+        let row = entity.origins.row(&table.name);
+        let mut false_origins = BTreeSet::new();
+        for &index in BTreeSet::from_iter(row.events()) {
+            if let Some(origin) = entity.origins_before.events().get(index)
+                && !self.may_have_written(&origin.event_id, table)?
+            {
+                false_origins.insert(index);
+            }
+        }
+
+        if let Some(entity) = &mut self.entity
+            && !false_origins.is_empty()
+        {
+            let origins = &mut entity.origins;
+            origins.forget(&table.name, &table.columns, &false_origins);
+        }
+        Ok(())
+    }
+
+    /// Returns whether an event of the entity has written a table, or whether that is unknown.
+    fn may_have_written(&self, event_id: &str, table: &OrderedTable) -> Result<bool> {
         let facts = &self.snapshot.facts;
-        let Some(past) = facts.past_of(&EventRef::new(&self.event.entity, &origin.event_id))?
-        else {
-            return Ok(None);
+        let Some(past) = facts.past_of(&EventRef::new(&self.event.entity, event_id))? else {
+            return Ok(true);
         };
-        let Some(ran) = effects_that_ran(facts, past)? else {
-            return Ok(None);
+        // An effect that changed nothing still makes its event an origin: a late event's columns
+        // wait for their row.
+        let Some(names) = facts.considered(past.origin.seq)? else {
+            return Ok(true);
         };
 
         // The attempts of this transaction are not stored yet.
         let has_just_run = self.snapshot.finished.contains_key(&past.origin.seq);
-        let has_written = past
-            .writes_to(table, None)
-            .iter()
-            .any(|write| has_just_run || ran.iter().any(|name| name == write.effect));
-        Ok(if has_written { None } else { Some(table) })
+        let writes = past.writes_to(table, None);
+        let mut writes = writes.iter();
+        Ok(writes.any(|write| has_just_run || names.iter().any(|name| name == write.effect)))
     }
 
     /// Returns the state of the entity before the event.

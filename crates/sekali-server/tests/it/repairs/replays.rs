@@ -1,6 +1,9 @@
 //! What a replay runs, what it leaves out, and what it reports.
 
+use std::time::Duration;
+
 use super::{add, event, receiver, send, send_orders, serve};
+use crate::handlers::model::{Model, settle};
 use crate::support::{
     Application, Shop, TestStore, assert_has, at_terminal, eventually, on_each_store,
 };
@@ -9,6 +12,7 @@ on_each_store! {
     every_outcome_matches_the_rows_that_were_written;
     a_failed_replay_leaves_a_finished_event_as_it_was;
     a_dismissed_event_is_replayed_only_by_its_id: rule;
+    a_failed_repeat_of_a_handler_leaves_nothing_to_retry;
 }
 
 const STATES: &str = "[[source.effect]]
@@ -111,6 +115,24 @@ fn a_new_table_is_filled_although_the_newest_event_does_not_write_it() {
             2
         );
     }
+}
+
+#[test]
+fn a_new_table_is_completed_after_a_live_event_has_written_a_part_of_its_row() {
+    let store = TestStore::sqlite();
+    let shop = serve(&store);
+    send_orders(&shop, &["a"]);
+    add_states(&shop, "");
+    send(&shop, &event("a", 4, "delivered"));
+
+    assert_has(
+        &replay(&shop, "--effect states").1,
+        "1 changed, 3 unchanged",
+    );
+    assert_eq!(
+        shop.settled("select status || note from states"),
+        "deliveredgift"
+    );
 }
 
 #[test]
@@ -273,7 +295,7 @@ fn a_cancelled_replay_counts_what_it_has_left_undone() {
 
 #[test]
 fn a_replay_of_one_effect_calls_no_forward_and_keeps_the_stored_answer() {
-    let application = Application::start(std::time::Duration::ZERO);
+    let application = Application::start(Duration::ZERO);
     let store = TestStore::sqlite();
     let forward = format!(
         "id = 'orders'\nmode = 'sync'\nforward.url = 'http://127.0.0.1:{}/'\nforward.secret = 'env:APP_SECRET'",
@@ -318,6 +340,70 @@ fn a_replay_has_failed_if_its_message_has() {
     let (code, said) = replay(&shop, "a2 --effect mail");
     assert_eq!(code, 1, "{said}");
     assert_has(&said, "0 changed, 0 unchanged, 1 failed");
+}
+
+/// Adds a destination with its message effect.
+fn add_destination(shop: &Shop<'_>, kind: &str, port: u16) {
+    let text = format!(
+        "[[source.effect]]
+        kind = 'message'
+        to = 'out'
+        [[destination]]
+        id = 'out'
+        kind = '{kind}'
+        url = 'http://127.0.0.1:{port}/'
+        secret = 'env:APP_SECRET'
+        retry.max_attempts = 1"
+    );
+    add(shop, &text);
+}
+
+fn a_failed_repeat_of_a_handler_leaves_nothing_to_retry(store: &TestStore) {
+    let (shop, model) = (serve(store), Model::start());
+    add_destination(&shop, "app", model.port());
+    model.script("b2", "reject", "the handler is broken");
+    for order in ["a", "b"] {
+        send(&shop, &event(order, 2, "paid"));
+    }
+    settle(store);
+
+    model.script("a2", "reject", "the handler is broken");
+    let arguments = ["--effect", "message out", "--because", "test", "--wait"];
+    let replayed = shop
+        .server
+        .run(&[&["events", "replay"], &arguments[..]].concat());
+    assert_has(
+        &String::from_utf8_lossy(&replayed.stdout),
+        "0 changed, 0 unchanged, 2 failed",
+    );
+    let result = |id: &str| shop.json(&format!("events show {id}"))["event"]["result"].clone();
+    assert_eq!([result("a2"), result("b2")], ["done", "failed"]);
+    assert_has(&shop.succeeds("events show a2"), "the handler is broken");
+
+    model.mend();
+    shop.succeeds("events redrive --result failed");
+    settle(store);
+    let counted = model.counted();
+    let runs = |id: &str| counted.iter().filter(|one| one.starts_with(id)).count();
+    assert_eq!([runs("a2"), runs("b2")], [1, 1], "{counted:?}");
+    assert_eq!(shop.json("replays list")[0]["outcome"]["failed"], 2);
+}
+
+#[test]
+fn a_destination_gets_an_event_a_second_time_only_with_a_yes() {
+    let store = TestStore::sqlite();
+    let (shop, application) = (serve(&store), Application::start(Duration::ZERO));
+    send(&shop, &event("a", 1, "created"));
+    add_destination(&shop, "http", application.port());
+    assert_has(&replay(&shop, "--to out").1, "1 changed");
+
+    for options in ["--to out", "--force"] {
+        let (code, said) = replay(&shop, options);
+        assert_has(&said, "repeats message out, for 1 event");
+        assert_eq!((code, application.asked().len()), (1, 1), "{said}");
+    }
+    assert_has(&replay(&shop, "--to out --yes").1, "1 changed");
+    assert_eq!(application.asked().len(), 2);
 }
 
 #[test]
