@@ -1,4 +1,5 @@
-//! Admits a kept request once it verifies.
+//! Admits a kept request once it verifies. The submodules list refusals, and record those that are
+//! owed.
 
 use std::time::Instant;
 

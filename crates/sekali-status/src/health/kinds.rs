@@ -379,7 +379,7 @@ problems! {
             --all`.\n\n\
             If the provider keeps a log of events, fetch the lost ones with `sekali reconcile \
             SOURCE --fill --since TIME`. `sekali status` prints this command with the start of the \
-            outage.\n\n\
+            outage. With `reconcile.every`, one of the next runs covers that period by itself.\n\n\
             Otherwise, have the provider resend the webhooks. Then run `sekali refusals settle \
             SOURCE --because REASON`.",
         rule: "Each preset knows whether its provider retries. If a sender has no preset and does \
