@@ -4,7 +4,7 @@
 //!
 //! Example: a handler has added credits. An operator replays the event, and the handler fails. The
 //! message is discarded with the reason `replayed`, so the event is still done. The message's
-//! attempts and the replay's outcome show the failure.
+//! attempts, the log and the replay's outcome show the failure.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Select, Update, ValueRows};

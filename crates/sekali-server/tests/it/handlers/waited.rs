@@ -66,9 +66,12 @@ fn a_redrive_ends_a_vain_wait_and_a_backlog_does_not_in_python(store: &TestStore
             .start
             .succeeds(&["events", "replay", id, "--force", "--yes"]);
     }
-    // The forwarded event was finished, so it stays that way.
+    // Both events were finished, so they stay that way.
     sekali.wait_for_log("replay.event_failed");
+    let repeat = "select processing_status from webhook_outbox where replayed_at is not null";
     eventually("the message has waited again", || {
-        dead_letters() == ["0", "1"]
+        store.query(repeat) == "discarded"
     });
+    assert_eq!(dead_letters(), ["0", "0"]);
+    assert_eq!(database.query("select count(*) from ledger"), "2");
 }

@@ -97,7 +97,7 @@ fn a_second_node_with_another_address_is_a_problem_until_it_is_dismissed(kind: K
         &shop.succeeds(&format!("{replay} --dry-run")),
         "30 events match",
     );
-    shop.succeeds(&format!("{replay} --wait"));
+    shop.succeeds(&format!("{replay} --yes --wait"));
     eventually("production has every event", || {
         paid(&production).len() == 31
     });
