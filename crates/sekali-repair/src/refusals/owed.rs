@@ -10,8 +10,8 @@
 //!   operator one settlement.
 //!
 //! A shorter period goes unnoticed if it ends at the provider. So does that of a source without
-//! kept requests, if the node dies in the second after its reload, and a valid delivery comes before
-//! its next start.
+//! kept requests, if the node dies in the second after its reload, and a valid delivery comes
+//! before its next start.
 
 use std::collections::HashSet;
 use std::sync::Arc;

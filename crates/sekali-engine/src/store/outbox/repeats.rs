@@ -9,9 +9,6 @@
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind};
-use sekali_model::reason::Status;
-
-use super::SettledMessage;
 
 const STEP: &str = "discard the failed messages of a replay";
 
@@ -38,15 +35,9 @@ static DISCARD: Update = Update::new(
     &[Kind::Int],
 );
 
-/// Discards the repeats among the messages that this transaction has made dead letters.
-pub(super) async fn discard_failed_repeats(
-    conn: &mut Conn<'_>,
-    settled: &[SettledMessage],
-) -> Result<()> {
-    let dead = settled
-        .iter()
-        .filter(|one| one.status == Status::DeadLetter);
-    let dead: ValueRows<'_> = dead.map(|message| message.seq).collect();
+/// Discards the repeats among these messages, which this transaction has made dead letters.
+pub(super) async fn discard_failed_repeats(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<()> {
+    let dead: ValueRows<'_> = seqs.iter().copied().collect();
     let repeats = conn.select_all(&REPEAT, &dead, |_, row| row.get::<i64>("seq"));
     let repeats = repeats.await.step(STEP)?.into_iter().collect();
     let discarded = conn.change(BulkWrite::update(&DISCARD, repeats)).await;

@@ -342,7 +342,7 @@ impl Transaction for SettleMessages {
             }
         }
 
-        discard_failed_repeats(conn, &self.settled).await?;
+        discard_failed_repeats(conn, &rows.dead_letters).await?;
 
         // This must follow the writes above, which may have scheduled the messages to wake.
         wake(conn, &rows.finished, now_ms).await?;
@@ -361,6 +361,8 @@ struct ResultRows<'m> {
     pulled_attempts: ValueRows<'m>,
     /// The `(order key, seq)` of each finished message that may have successors.
     finished: Vec<(i64, i64)>,
+    /// The `seq` of each message that has become a dead letter.
+    dead_letters: Vec<i64>,
 }
 
 impl<'m> ResultRows<'m> {
@@ -370,6 +372,7 @@ impl<'m> ResultRows<'m> {
             new_attempts: ValueRows::with_capacity(8, messages),
             pulled_attempts: ValueRows::with_capacity(6, 0),
             finished: Vec::new(),
+            dead_letters: Vec::new(),
         }
     }
 
@@ -420,6 +423,9 @@ impl<'m> ResultRows<'m> {
 
         if is_finished && let Some(order_key) = settled.order_key {
             self.finished.push((order_key, settled.seq));
+        }
+        if settled.status == Status::DeadLetter {
+            self.dead_letters.push(settled.seq);
         }
     }
 }
