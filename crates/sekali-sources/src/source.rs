@@ -137,6 +137,8 @@ pub struct Source {
     pub allow_from: Option<Addresses>,
     /// How many requests with a wrong signature are stored for inspection.
     pub keep_rejected: u32,
+    /// Whether a refused delivery is lost, because the sender does not retry.
+    pub loses_refused: bool,
     /// The body fields whose values are redacted.
     pub private: Vec<Pointer>,
     /// The preset's personal fields, which are redacted if the user has listed none.
@@ -290,6 +292,7 @@ impl Source {
             public_url: config.public_url.clone(),
             allow_from: config.allow_from.clone(),
             keep_rejected: config.keep_rejected()?,
+            loses_refused: config.loses_refused(),
             preset,
             forward: config.forward(
                 has_transitions,

@@ -76,7 +76,7 @@ pub(super) async fn record_owed(
         }
     }
     let is_corrected = if genuine.is_empty() && forged.is_empty() {
-        loaded_at_ms.is_some_and(|at_ms| was_refusing_at(&checked, at_ms))
+        loaded_at_ms.is_some_and(|at_ms| was_refusing_at(source, &checked, at_ms))
     } else {
         !genuine.is_empty()
     };
@@ -109,8 +109,14 @@ pub(super) async fn record_owed(
 }
 
 /// Returns whether the source had the problem `wrong_signatures` at a time.
-fn was_refusing_at(newest_first: &[CheckedDelivery], at_ms: i64) -> bool {
-    let earlier = newest_first.iter().filter(|one| one.received_at < at_ms);
+///
+/// If the sender does not retry, it is enough that its last delivery was refused. Any other sender
+/// either delivers that event later, or has tried often enough to cause the problem.
+fn was_refusing_at(source: &Source, newest_first: &[CheckedDelivery], at_ms: i64) -> bool {
+    let mut earlier = newest_first.iter().filter(|one| one.received_at < at_ms);
+    if source.loses_refused {
+        return earlier.next().is_some_and(|last| last.is_wrong);
+    }
     suspect_secret(earlier, |delivery| delivery.is_wrong).is_some()
 }
 

@@ -379,7 +379,7 @@ problems! {
             --all`.\n\n\
             If the provider keeps a log of events, fetch the lost ones with `sekali reconcile \
             SOURCE --fill --since TIME`. `sekali status` prints this command with the start of the \
-            outage. With `reconcile.every`, one of the next runs covers that period by itself.\n\n\
+            outage. With `reconcile.every`, one of the next runs usually does this for you.\n\n\
             Otherwise, have the provider resend the webhooks. Then run `sekali refusals settle \
             SOURCE --because REASON`.",
         rule: "Each preset knows whether its provider retries. If a sender has no preset and does \
@@ -391,7 +391,8 @@ problems! {
             A burst of forgeries does not count. Wrong signatures count in these cases, unless the \
             source has `secrets_query`:\n\n\
             - A start or a reload has made a kept request verify.\n\
-            - No request was kept, and `wrong_signatures` lasted until a start or a reload.\n\
+            - No request was kept, and `wrong_signatures` lasted until a start or a reload. If \
+            the sender does not retry, it is enough that the last delivery was refused.\n\
             - Five or more came in a row, for at least five minutes.\n\n\
             Such a delivery stops counting when you admit it, or when its body arrives again.",
         button: Some("Mark as settled"),

@@ -103,6 +103,24 @@ fn a_refusal_is_owed_until_its_body_arrives(store: &TestStore) {
 }
 
 #[test]
+fn one_refusal_is_owed_if_its_sender_does_not_retry() {
+    let store = TestStore::sqlite();
+    let config = SHOP.replace("map = ", "sender_retries = false\nmap = ");
+    let start = receiver(&store, &config).env("CORRECTED", PROVIDERS_SECRET);
+    let shop = Shop::serve(&store, start);
+    for version in 1..=3 {
+        send(&shop, &event("genuine", version, "created"));
+    }
+    assert_eq!(pay(&shop, 0), 401);
+    eventually("the refusal is recorded", || {
+        shop.count("webhook_deliveries where http_status = 401") == 1
+    });
+
+    correct_secret(&shop);
+    shop.wait_for_status("refused 1 delivery with a wrong signature");
+}
+
+#[test]
 fn kept_requests_are_owed_until_they_are_admitted() {
     let store = TestStore::sqlite();
     let shop = serve(&store, 9);
