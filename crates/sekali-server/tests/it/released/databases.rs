@@ -24,6 +24,7 @@ on_each_store! {
     a_database_of_0_1_3_keeps_working;
     a_database_of_0_1_4_keeps_working;
     a_database_of_0_1_5_keeps_working;
+    the_dead_letter_of_a_failed_replay_is_finished_again;
 }
 
 fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
@@ -131,6 +132,27 @@ fn a_database_of_0_1_5_keeps_working(store: &TestStore) {
 }
 
 /// Checks the facts that 0.1.3 was the first to store.
+fn the_dead_letter_of_a_failed_replay_is_finished_again(store: &TestStore) {
+    load("0.1.5", store);
+    store.run("alter table notes rename column heading to title");
+    store.run(
+        "insert into webhook_attempts (inbox_seq, attempt, started_at, duration_us, status, decisions) \
+         select seq, 1, 0, 0, 'processed', '[]' from webhook_inbox where event_id = 'refused'",
+    );
+
+    let start = receiver(store, &upgraded_config("0.1.5"));
+    start.succeeds(&["migrate"]);
+    let status = |id: &str| {
+        store.query(&format!(
+            "select processing_status from webhook_inbox where event_id = '{id}'"
+        ))
+    };
+    assert_eq!(status("refused"), "processed");
+    assert_eq!(status("timed-out"), "dead_letter");
+    let refusal = start.fails(&["events", "redrive", "refused"]);
+    assert_has(&refusal, "nothing to retry");
+}
+
 fn assert_details_and_imports_are_read(store: &TestStore, server: &Server) {
     assert_has(&show(server, "timed-out").to_string(), "wait_timed_out");
 
