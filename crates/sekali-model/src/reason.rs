@@ -763,8 +763,8 @@ codes! {
         Replayed = "replayed",
             "An operator asked to apply the event again.",
             "Nothing. The event is queued after `sekali events replay`, and a running server \
-            applies it. A discarded message has this reason if it failed to repeat an earlier one, \
-            and its attempts have the error.";
+            applies it. If a replay sends a message a second time and that fails, the message is \
+            discarded with this reason. `sekali events show ID` prints its error.";
         GivenBack = "given_back",
             "The worker stopped and released its lease.",
             "Nothing. A worker that shuts down releases its unfinished work, so that another \

@@ -272,8 +272,8 @@ impl Reconciler {
         Ok(every)
     }
 
-    /// Returns the start of a scheduled run's window, moved back to that of the source's lost
-    /// deliveries if they ended in it. Only a run that covers all of their period settles them.
+    /// Returns where a scheduled run starts. If a period with lost deliveries ends in its window,
+    /// the run starts with that period, because only a run that covers all of it settles it.
     ///
     /// Example: a secret was wrong from 22:00 to 8:00. The first run after that starts at 22:00.
     async fn start_with_losses(

@@ -29,7 +29,7 @@ mod watch;
 pub use list::{ListRefused, RefusedRow, list_kept};
 pub use watch::RefusalWatch;
 
-use arrivals::{BodyKey, body_key, strike_off};
+use arrivals::{BodyKey, body_key, remove_admitted};
 use owed::record_owed;
 
 /// Verifies a kept request with today's settings, stores its events, and returns their numbers.
@@ -272,7 +272,7 @@ impl Transaction for AdmitKeptRequest {
             return Err(not_kept(self.id));
         }
         let receipts = self.admit.run(conn).await?.receipts;
-        strike_off(conn, &self.source, self.body).await?;
+        remove_admitted(conn, &self.source, self.body).await?;
 
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let new = receipts

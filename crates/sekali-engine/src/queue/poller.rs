@@ -1,11 +1,10 @@
 //! Finds unannounced work: retries that come due, expired leases, and work that other processes
 //! queued.
 //!
-//! One task looks for all such work with one statement, every
-//! [`Limits::poll`], and wakes the tasks concerned. The poller backs
-//! off while it is idle, and sleeps longer if notifications can reach it. It never sleeps past a
-//! due time that it knows. Nor does it sleep longer than a lease, so it sees every other node's
-//! lease before that lease ends.
+//! One task looks for all such work with one statement, every [`Limits::poll`], and wakes the tasks
+//! concerned. The poller backs off while it is idle, and sleeps longer if notifications can reach
+//! it. It never sleeps past a due time that it knows. Nor does it sleep longer than a lease, so it
+//! sees every other node's lease before that lease ends.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +39,7 @@ const BLIND_ROUNDS: u32 = 10;
 
 /// Returns how long it takes until every node has noticed what a command has announced.
 ///
-/// The command cannot know whether notifications reach the nodes, which a pooler prevents too.
+/// It assumes that no notification reaches them, as on MySQL or behind a pooler.
 pub fn time_to_notice(store: &Store) -> Duration {
     let intervals = if store.is_alone() {
         1

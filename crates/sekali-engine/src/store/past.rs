@@ -181,7 +181,7 @@ impl Transaction for ReadAppliedEffects {
     }
 }
 
-/// Reads the names of the effects about which an event's attempts have decided anything.
+/// Reads the names of the effects that an event's attempts have run or skipped.
 pub(crate) async fn read_considered_effects(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<String>> {
     let decisions = read_decisions(conn, seq).await?;
     Ok(decisions.map(|decision| decision.effect).collect())

@@ -50,8 +50,7 @@ pub enum MissingFact {
     Past(i64),
     /// The names of the effects that ran for the event with this number.
     Ran(i64),
-    /// The names of the effects that have had their turn for the event with this number, whether or
-    /// not they changed a row.
+    /// The names of the effects that were run or skipped for the event with this number.
     Considered(i64),
     /// The answer to a question about the inbox.
     Answer(InboxQuery),

@@ -1,9 +1,9 @@
-//! Takes a refused delivery off the record when its body is admitted, or is sent again.
+//! Stops counting a refused delivery as owed when its body is admitted, or is sent again.
 //!
-//! An outage's row lists the bodies that it still owes, and goes when it owes nothing. A body that
-//! is not recognised stays owed until a reconcile or an operator settles the outage. That happens
-//! if the sender changes it between attempts, or sends a batch again, whose events have hashes of
-//! their own.
+//! An outage's row lists the hashes of the owed bodies, and is deleted when nothing is owed.
+//!
+//! A resend is not recognised if the sender has changed the body. Nor is a batch, since only its
+//! events' hashes are stored. Both stay owed until a reconcile or an operator settles the outage.
 
 use std::collections::HashSet;
 
@@ -37,7 +37,7 @@ pub(super) struct OwedDeliveries {
 }
 
 impl OwedDeliveries {
-    /// Takes these bodies off the record. Returns whether any was on it.
+    /// Removes these bodies. Returns whether any of them was owed.
     fn remove(&mut self, arrived: &HashSet<BodyKey>) -> bool {
         let removed = self.bodies.extract_if(.., |body| arrived.contains(body));
         let removed = removed.count() as i64;
@@ -70,8 +70,12 @@ impl OwedDeliveries {
     }
 }
 
-/// Takes the body of an admitted request off the record.
-pub(super) async fn strike_off(conn: &mut Conn<'_>, source: &str, body: BodyKey) -> Result<()> {
+/// Removes the body of an admitted request from the owed ones.
+pub(super) async fn remove_admitted(
+    conn: &mut Conn<'_>,
+    source: &str,
+    body: BodyKey,
+) -> Result<()> {
     for mut owed in ListOwed.run(conn).await? {
         let stored_count = owed.count;
         if owed.source == source && owed.remove(&HashSet::from([body])) {
@@ -81,8 +85,8 @@ pub(super) async fn strike_off(conn: &mut Conn<'_>, source: &str, body: BodyKey)
     Ok(())
 }
 
-/// Takes the bodies off the record that their senders have delivered since the last call.
-pub(super) async fn find_resent(store: &Store) -> Result<()> {
+/// Removes the owed bodies that their senders have delivered since the last call.
+pub(super) async fn remove_resent(store: &Store) -> Result<()> {
     for stored in store.read(ListOwed).await? {
         let owed = store.read(CompareNext(stored.clone())).await?;
         if (owed.count, owed.compared_to) != (stored.count, stored.compared_to) {

@@ -1,17 +1,17 @@
 //! Records the deliveries that a wrong secret has refused.
 //!
-//! Anybody can send a wrong signature, so that alone must not need an operator. Any of these shows
-//! that the secret was wrong:
+//! A forger can send a wrong signature too, so a refusal alone is not owed. Each of these signs
+//! shows that the secret was wrong:
 //!
 //! - A kept request verifies with today's settings.
-//! - There is none to try, and the settings were loaded again while the source refused deliveries.
+//! - No request was kept, and the settings were loaded again while the source refused deliveries.
 //! - The source has refused everything for minutes. This is the only sign of a secret that was
-//!   corrected at the provider. Slow forgeries to a quiet source look the same, and cost an
-//!   operator one settlement.
+//!   corrected at the provider. Slow forgeries to a quiet source look the same, and an operator
+//!   then has to settle them.
 //!
-//! A shorter period goes unnoticed if it ends at the provider. So does that of a source without
-//! kept requests, if the node dies in the second after its reload, and a valid delivery comes
-//! before its next start.
+//! Two short periods with a wrong secret go unnoticed. One ends with a correction at the provider.
+//! In the other, no request was kept, and the node accepts a delivery after its reload, but stops
+//! or reloads again before it has looked for refusals.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const PAGE_LEN: i64 = 5_000;
 const MAX_PAGES: usize = 100;
 /// The most bodies that an outage lists. It only counts the others.
 const MAX_BODIES: usize = 50_000;
-/// Forgeries come in bursts, while a wrong secret lasts until somebody has noticed it.
+/// Forgeries come in bursts, while a wrong secret lasts until an operator corrects it.
 const LONG_RUN_MS: i64 = 5 * 60_000;
 
 /// A delivery whose signature was checked.
@@ -181,7 +181,7 @@ impl Transaction for ReadLastRefusals {
         for _ in 0..MAX_PAGES {
             let values = [cursor.into(), below.into(), PAGE_LEN.into()];
             let page = conn.query(PAGE, &values, |row| {
-                // A burst of wrong signatures is answered 429 from some point on.
+                // Above the rate limit, a wrong signature is recorded as `RateLimited`.
                 let reason: Option<Reason> = row.get("reason")?;
                 let is_signed_right: Option<bool> = row.get("signature_valid")?;
                 let is_wrong = is_signed_right == Some(false)

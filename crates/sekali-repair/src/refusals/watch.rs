@@ -8,7 +8,7 @@ use sekali_db::error::Result;
 use sekali_engine::store::ReadWrongSignatures;
 use sekali_sources::Sources;
 
-use super::arrivals::find_resent;
+use super::arrivals::remove_resent;
 use super::owed::record_owed;
 
 /// Refusals are written in the background, so the last ones before a reload take this long.
@@ -53,6 +53,6 @@ impl RefusalWatch {
         self.loaded_at_ms = None;
         self.refusing = refusing;
 
-        find_resent(store).await
+        remove_resent(store).await
     }
 }

@@ -54,7 +54,7 @@ pub(super) async fn confirm_repeats(
         }
         bail!(
             "nothing was done, because these effects would add, send or call a handler a second \
-             time; add --yes to repeat them, or choose what runs with a filter or --effect NAME"
+             time; add --yes to repeat them, or run only some with --effect NAME"
         );
     }
 

@@ -237,9 +237,9 @@ impl<'s> SnapshotLoader<'s> {
         Ok(event.and_then(|event| Some(self.sources.get(&event.source)?.mapping.payload(event))))
     }
 
-    /// Returns the names of effects that a stored event's attempts have, if they can be relied on.
+    /// Checks the names of effects that were read from a stored event's attempts.
     ///
-    /// They cannot if there are none, as after pruning, or if the source has lost one of them.
+    /// Returns `None` if there are none, as after pruning, or if one is no longer configured.
     async fn known_effects(
         &self,
         conn: &mut Conn<'_>,

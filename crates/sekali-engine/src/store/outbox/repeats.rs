@@ -14,9 +14,10 @@ const STEP: &str = "discard the failed messages of a replay";
 
 /// Finds a message (`o`) if it would repeat what an earlier one (`e`) has done, or may still do.
 ///
-/// A message to handlers repeats them only if `replayed_at` gives it a new receipt. A delivered one
-/// has a `status_reason` if no handler ran for it. A failed one can still be retried, while at any
-/// other destination the replay has taken its place.
+/// - A message to handlers has a `sort_key`. It runs them again only if it has `replayed_at` too.
+/// - A delivered `e` counts, unless its `status_reason` says that no handler ran.
+/// - An undelivered `e` counts only for handlers, because it can still be retried. At any other
+///   destination, `o` has replaced it.
 static REPEAT: Select = Select::new(
     "o.seq",
     "webhook_outbox o",

@@ -8,7 +8,7 @@
 //! | [`IgnoredLive`]       | all effects                              | live events that a test source ignored  |
 //! | [`AllEffects`]        | all effects                              | finished and failed events              |
 //! | [`Effects`]           | the named effects                        | finished events that one of them matches |
-//! | [`Destination`]       | only their messages to it               | finished events                         |
+//! | [`Destination`]       | only the messages to that destination    | finished events                         |
 //!
 //! [`Failed`]: ReplayScope::Failed
 //! [`IgnoredLive`]: ReplayScope::IgnoredLive
@@ -286,7 +286,7 @@ impl ChooseReplayed {
 
             let runs_again = if sends_to.is_some() {
                 // An application skips an event for which it has a receipt.
-                // A message that takes the place of dead letters is the first to arrive.
+                // If no earlier message was delivered, the replay repeats nothing either.
                 let replaces = !messages.is_empty() && messages.iter().all(|one| one.is_given_up);
                 !effect.is_for_app() && !replaces
             } else {

@@ -274,11 +274,14 @@ impl<'a, 's> EventOrder<'a, 's> {
 
     /// Forgets those origins of a plan's table that have certainly not written it.
     ///
-    /// A table that is newer than the stored origins is not listed in them, so it has inherited an
-    /// origin. If a live event has written some of its columns since, the others still have that.
+    /// Stored origins name one event for all tables that they do not list, and so for a table that
+    /// was added later. That event stays the origin of each column until another one writes it.
     ///
     /// Example: an order is paid and then shipped. The user adds the table `payments`, which only
     /// the payment writes. The origins say that the shipment wrote it, and would leave it empty.
+    ///
+    /// A rebuild leaves no attempts, so its true origins are forgotten too. That matters only if a
+    /// replay then stops before those events, and a late event follows.
     fn forget_false_origins(&mut self, plan: &Plan<'s>) -> Result<()> {
         let source = &self.event.source;
         let table = plan.key().and_then(|key| source.table(key.table));
@@ -289,7 +292,7 @@ impl<'a, 's> EventOrder<'a, 's> {
             return Ok(());
         }
 
-        // What an earlier plan of this event has written has an index beyond the stored origins.
+        // An index beyond the stored origins is this event's own, from one of its earlier plans.
         let row = entity.origins.row(&table.name);
         let mut false_origins = BTreeSet::new();
         for &index in BTreeSet::from_iter(row.events()) {

@@ -380,7 +380,7 @@ fn message_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<Result
             };
             ResultPart::new(state, words).with_error(&message.text)
         }
-        // Another message has done its work: a later one, or the one that it failed to repeat.
+        // A replay has replaced the message, or it is a failed repeat. The other message counts.
         _ if message.is_replaced || message.reason == Some(Reason::Replayed) => return Vec::new(),
         _ => ResultPart::new(PartState::Dismissed, format!("discarded for {to}")),
     };
