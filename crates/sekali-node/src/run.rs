@@ -197,6 +197,7 @@ pub async fn run(
     let process = ProcessState::new(&config, role, store, node)?;
     let [public, internal, admin] = process.routes.clone();
     let mut serving = RunningServices::start(&process, &config, config.sources()?).await?;
+    serving.record_names(&process).await;
     let Signals { stop, reload } = signals;
     let mut reloader = Reloader::new(reload, config.clone(), &process).await;
     process.node.join(&process.store).await;
@@ -260,13 +261,10 @@ pub async fn run(
 
     // Serve until the stop signal. After each reload, the previous engine finishes its work in the
     // background.
-    tokio::pin!(stop);
     let mut stopping_engines = JoinSet::new();
-    loop {
-        tokio::select! {
-            () = &mut stop => break,
-            ending = reloader.next_change(&process, &mut serving) => drop(stopping_engines.spawn(ending)),
-        }
+    tokio::select! {
+        () = stop => {}
+        () = reloader.run(&process, &mut serving, &mut stopping_engines) => {}
     }
 
     serving.refuse();

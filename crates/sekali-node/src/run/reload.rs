@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
 use sekali_model::error::storable;
@@ -22,6 +21,7 @@ use sekali_sources::Sources;
 use sekali_status::nodes::{ConfigLag, NodeConfig};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
 
 use super::config_file::ConfigFile;
 use super::serving::{ProcessState, RunningServices};
@@ -131,13 +131,17 @@ impl Reloader {
         reloader
     }
 
-    /// Waits until a new configuration has replaced the running one.
-    /// Returns a future that shuts down the old engine.
-    pub(super) async fn next_change(
+    /// Replaces `serving` at each reload, and adds the old engine's shutdown to `stopping`.
+    /// This never returns: the caller drops it when the process stops.
+    ///
+    /// So at every `await`, each engine has to be in `serving` or in `stopping`. The process would
+    /// not wait for any other, whose events would then stay leased and lose an attempt.
+    pub(super) async fn run(
         &mut self,
         process: &ProcessState,
         serving: &mut RunningServices,
-    ) -> BoxFuture<'static, ()> {
+        stopping: &mut JoinSet<()>,
+    ) {
         loop {
             let Some(reload) = &mut self.reload else {
                 return std::future::pending().await;
@@ -151,11 +155,8 @@ impl Reloader {
                 self.take(process, read).await;
             }
 
-            let ending = self.try_waiting(process, serving).await;
+            self.try_waiting(process, serving, stopping).await;
             self.report(process).await;
-            if let Some(ending) = ending {
-                return ending;
-            }
         }
     }
 
@@ -185,29 +186,38 @@ impl Reloader {
     }
 
     /// Switches to the waiting configuration if its effects match their tables.
-    /// Returns a future that shuts down the old engine.
     async fn try_waiting(
         &mut self,
         process: &ProcessState,
         serving: &mut RunningServices,
-    ) -> Option<BoxFuture<'static, ()>> {
-        let CandidateConfig {
-            config, sources, ..
-        } = self.waiting.as_ref()?;
-        if let Err(error) = serving.check_successor(process, config, sources).await {
-            self.wait(config.placed(error));
-            return None;
+        stopping: &mut JoinSet<()>,
+    ) {
+        let Some(candidate) = self.waiting.take() else {
+            return;
+        };
+        let checked = serving.check_successor(process, &candidate.config, &candidate.sources);
+        if let Err(error) = checked.await {
+            self.wait(candidate.config.placed(error));
+            self.waiting = Some(candidate);
+            return;
         }
 
         let CandidateConfig {
             config,
             sources,
             needs_restart,
-        } = self.waiting.take()?;
-        let next = RunningServices::start(process, &config, sources)
-            .await
-            .inspect_err(|error| self.fail(error))
-            .ok()?;
+        } = candidate;
+        let next = match RunningServices::start(process, &config, sources).await {
+            Ok(next) => next,
+            Err(error) => return self.fail(&error),
+        };
+
+        // The check for orphaned work runs after the old engine has ended, because that engine may
+        // add work until then.
+        let ended = std::mem::replace(serving, next).end();
+        let orphans = serving.report_orphaned_work(process, &config);
+        stopping.spawn(ended.then(|()| orphans));
+        serving.record_names(process).await;
 
         if !needs_restart.is_empty() {
             let settings = needs_restart.join(" ");
@@ -220,16 +230,11 @@ impl Reloader {
         }
         tracing::info!(target: "sekali::run::reload", event = "config.reloaded", "configuration reloaded");
 
-        // The check for orphaned work runs after the old engine has ended, because that engine may
-        // add work until then.
-        let ended = std::mem::replace(serving, next).end();
-        let orphans = serving.report_orphaned_work(process, &config);
         self.report.digest = config.shared_digest();
         self.report.reloaded_at = Some(Clock::System.now_ms());
         self.config = config;
         self.needs_restart = needs_restart;
         self.refused = None;
-        Some(ended.then(|()| orphans).boxed())
     }
 
     /// Logs and records that a reload has failed.

@@ -155,10 +155,9 @@ impl RunningServices {
         let receiver = Receiver::new(&engine, receiver_options)?;
 
         // Nothing below can fail. Shared state changes only from here on, so that a failed reload
-        // leaves it as it was.
+        // leaves it as it was. Nothing below waits either, so that a shutdown cannot cancel this
+        // function while it owns the engine.
         process.register_metrics(config, &destinations);
-        // After a failure, the verdict still finds a rename, and the next load records it.
-        let _ = ordered_names::record(&process.store, engine.sources()).await;
         let at_risk = config.source.iter().filter(|source| source.loses_refused());
         process
             .node
@@ -211,6 +210,12 @@ impl RunningServices {
             background_tasks,
             drain: config.server.drain.into(),
         })
+    }
+
+    /// Stores the names under which these sources keep their order.
+    pub(super) async fn record_names(&self, process: &ProcessState) {
+        // After a failure, the verdict still finds a rename, and the next load records it.
+        let _ = ordered_names::record(&process.store, self.engine.sources()).await;
     }
 
     /// Fails if the new or changed effects of another configuration do not match their tables, or

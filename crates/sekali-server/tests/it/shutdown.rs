@@ -2,6 +2,7 @@
 //! that does not read.
 
 mod mid_event;
+mod mid_reload;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
