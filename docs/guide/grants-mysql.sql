@@ -43,7 +43,7 @@ grant select, insert, update, delete on webhook_outbox_parcels to sekali_receive
 -- Outgoing messages: their state can change, but not their content.
 grant select, insert,
       update (processing_status, status_reason, http_status, error_message, attempts, next_attempt_at, processed_at,
-              lease_until, lease_holder, stale, held_for)
+              lease_until, lease_holder, stale, held_for, handler_response)
     on webhook_outbox to sekali_receiver@'%';
 grant select, insert on webhook_outbox_attempts to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_destinations to sekali_receiver@'%';
@@ -56,6 +56,7 @@ grant select, insert, update, delete on webhook_reconciliations to sekali_receiv
 grant select, insert, update, delete on webhook_missing to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_import_marks to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_unhandled to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_customer_reads to sekali_receiver@'%';
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
 -- Replays: progress can change, but not the filter, author or reason.
@@ -89,7 +90,7 @@ grant select, delete on webhook_handshakes to sekali_keeper@'%';
 grant select, delete on webhook_rejected_requests to sekali_keeper@'%';
 grant select, insert, delete, update (message) on webhook_attempts to sekali_keeper@'%';
 grant select, delete,
-      update (body, topic, error_message, processing_status, status_reason, next_attempt_at)
+      update (body, topic, error_message, processing_status, status_reason, next_attempt_at, handler_response)
     on webhook_outbox to sekali_keeper@'%';
 grant select, delete, update (message) on webhook_outbox_attempts to sekali_keeper@'%';
 grant select, delete, update (headers, body) on webhook_variants to sekali_keeper@'%';
@@ -100,6 +101,7 @@ grant select, delete on webhook_row_keys to sekali_keeper@'%';
 grant select, delete on webhook_addresses to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';
 grant select, delete on webhook_unhandled to sekali_keeper@'%';
+grant select, delete on webhook_customer_reads to sekali_keeper@'%';
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (source, api_host, pruned_until) on webhook_reconciliations to sekali_keeper@'%';
 -- Erasing an entity replaces its id everywhere.

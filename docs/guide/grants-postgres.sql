@@ -44,15 +44,15 @@ grant select, insert, update, delete on webhook_parcels, webhook_outbox_parcels 
 -- Outgoing messages: their state can change, but not their content.
 grant select, insert on webhook_outbox, webhook_outbox_attempts to sekali_receiver;
 grant update (processing_status, status_reason, http_status, error_message, attempts, next_attempt_at, processed_at,
-              lease_until, lease_holder, stale, held_for) on webhook_outbox to sekali_receiver;
+              lease_until, lease_holder, stale, held_for, handler_response) on webhook_outbox to sekali_receiver;
 grant select, insert, update, delete on webhook_destinations to sekali_receiver;
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver;
 -- The history behind charts and the verdict.
 grant select, insert, update, delete on webhook_traffic, webhook_cursors, webhook_fields to sekali_receiver;
 -- Reconciling, imports and what they have found.
-grant select, insert, update, delete on webhook_reconciliations, webhook_missing, webhook_import_marks, webhook_unhandled
-    to sekali_receiver;
+grant select, insert, update, delete on webhook_reconciliations, webhook_missing, webhook_import_marks, webhook_unhandled,
+    webhook_customer_reads to sekali_receiver;
 -- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at, outcome) on webhook_replays to sekali_receiver;
 -- Access to the console, and the append-only audit log.
@@ -94,11 +94,11 @@ grant select, delete on webhook_inbox, webhook_payloads, webhook_deliveries, web
 grant select, insert, delete, update (message) on webhook_attempts to sekali_keeper;
 grant select, delete on webhook_outbox, webhook_outbox_attempts to sekali_keeper;
 grant update (message) on webhook_outbox_attempts to sekali_keeper;
-grant update (body, topic, error_message, processing_status, status_reason, next_attempt_at) on webhook_outbox to sekali_keeper;
+grant update (body, topic, error_message, processing_status, status_reason, next_attempt_at, handler_response) on webhook_outbox to sekali_keeper;
 grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder,
               state_before_replay) on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
-grant select, delete on webhook_row_keys, webhook_addresses, webhook_missing, webhook_unhandled to sekali_keeper;
+grant select, delete on webhook_row_keys, webhook_addresses, webhook_missing, webhook_unhandled, webhook_customer_reads to sekali_keeper;
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (pruned_until) on webhook_reconciliations to sekali_keeper;
 -- Erasing an entity replaces its id everywhere.

@@ -291,6 +291,13 @@ impl Worker {
             self.fail(event, leases, failure, events.took).await;
         }
 
+        if let Err(error) = self.ask_for_customers(&events.usable).await {
+            // The events stay leased, and are released with the job.
+            self.claims
+                .store_failed("note the customers to read", &error);
+            return tokio::time::sleep(ERROR_BACKOFF).await;
+        }
+
         let mut usable = Vec::with_capacity(events.usable.len());
         for matched in events.usable {
             match &matched.excluded {

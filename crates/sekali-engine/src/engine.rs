@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
+use crate::apply::side_paths::customers::ReaderSignals;
 use crate::apply::side_paths::fetcher::Fetchers;
 use crate::apply::{
     AllForwardGroups, Applier, OwnerCache, SchemaChecks, Watchdog, Worker, longest_lease,
@@ -99,6 +100,7 @@ pub struct Engine {
     claiming_tasks: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
     schema_checks: Arc<SchemaChecks>,
+    customers_due: watch::Sender<()>,
     /// Stops the tasks that claim work.
     pause: StopSignal,
     /// Stops the tasks that serve synchronous requests.
@@ -114,15 +116,15 @@ impl Engine {
     /// Another engine may still be running on the same store, for example during a configuration
     /// reload.
     pub async fn start(store: Store, options: EngineOptions) -> Result<Self> {
-        if let Some(source) = options
-            .sources
-            .iter()
-            .find(|source| source.fetch().is_some())
-        {
-            return Err(Error::config(
-                format!("source.{}.fetch", source.id),
-                "only `sekali serve` can fetch",
-            ));
+        for source in options.sources.iter() {
+            let keys = [
+                ("fetch", source.fetch().is_some()),
+                ("fetch_customers", source.customer_reads.is_some()),
+            ];
+            if let Some((key, _)) = keys.into_iter().find(|(_, is_set)| *is_set) {
+                let key = format!("source.{}.{key}", source.id);
+                return Err(Error::config(key, "only `sekali serve` can fetch"));
+            }
         }
 
         options.sources.check_confirmation()?;
@@ -220,6 +222,7 @@ impl Engine {
             claiming_tasks,
             pull,
             schema_checks,
+            customers_due: worker.customers_due,
             pause,
             stop,
             wake,
@@ -272,6 +275,15 @@ impl Engine {
     /// Returns the handle for pull destinations, if this process delivers messages.
     pub fn pull(&self) -> Option<&Pull> {
         self.pull.as_ref()
+    }
+
+    /// Returns the signals for the readers of customers.
+    #[doc(hidden)]
+    pub fn reader_signals(&self) -> ReaderSignals {
+        ReaderSignals {
+            customers_due: self.customers_due.clone(),
+            workers: self.wake.clone(),
+        }
     }
 
     /// Fails if an effect of `next` that this engine does not have would be refused.
@@ -549,6 +561,7 @@ fn new_worker(
         delivery_wakes: delivery.wakes().into(),
         relay: None,
         fetchers: Fetchers::default(),
+        customers_due: watch::Sender::new(()),
         forward_groups: AllForwardGroups::of(sources),
     }
 }

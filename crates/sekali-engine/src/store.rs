@@ -36,6 +36,7 @@ mod answers;
 pub mod attempts;
 pub mod chunks;
 mod claim;
+pub mod customer_reads;
 mod deliveries;
 mod destinations;
 pub mod details;
@@ -95,9 +96,9 @@ pub use inbox::{AdmissionResult, Admit, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
-    LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
-    SettledMessage, WrittenMessages, has_message, has_pending_message, read_handler_positions,
-    write_messages,
+    HandledState, LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages,
+    SettleMessages, SettledMessage, WrittenMessages, has_message, has_pending_message,
+    read_handler_positions, write_messages,
 };
 pub(crate) use past::read_considered_effects;
 pub use past::{
@@ -144,4 +145,4 @@ pub use variants::VariantRow;
 pub(crate) use waits::{ReadFirstWait, ReadWaits, RowWait, WakeEvents};
 
 pub(crate) use inbox::readmit;
-pub use inbox::{IsStored, discard_reconciled, erased_at};
+pub use inbox::{IsStored, discard_reconciled, erased_at, is_customer_erased};

@@ -81,6 +81,10 @@ impl std::hash::Hash for EntityKey {
     }
 }
 
+/// The type of the event that holds a customer's whole state, and of that event's entity.
+/// Only Sekali creates such events, for a source with `fetch_customers`.
+pub const CUSTOMER_STATE: &str = "sekali.customer";
+
 /// Identifies a customer or user. The same id in another source or tenant is another customer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CustomerKey {

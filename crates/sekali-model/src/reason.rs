@@ -555,10 +555,11 @@ codes! {
             `order.gap_wait`, which is 5 minutes by default. It is then applied anyway. `sekali \
             entities show SOURCE ID` names the missing versions.";
         WaitingForTime = "waiting_for_time",
-            "The event is dated in the future and waits until that time.",
+            "The event is not due yet.",
             "The event's time is further ahead than `max_future`, which is 5 minutes by default. \
             Sekali applies it at that time, or after 24 hours at the latest. If many events wait, \
-            check both clocks, `map.time_unit` and `map.time_offset`.";
+            check both clocks, `map.time_unit` and `map.time_offset`. A state that `refresh` has \
+            read waits for some seconds too, while the caller runs the handlers.";
         GapTimedOut = "gap_timed_out",
             "Earlier versions did not arrive within the time limit.",
             "Sekali applied the event after `order.gap_wait`, which is 5 minutes by default, \

@@ -20,6 +20,7 @@ mod head;
 mod health;
 mod listener;
 mod pull;
+pub(crate) mod refresh;
 
 pub(crate) use descriptors::ConnectionLimits;
 pub(crate) use listener::{Listener, Routes};

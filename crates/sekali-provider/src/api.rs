@@ -29,12 +29,13 @@ mod sample;
 pub(crate) mod state;
 pub(crate) mod used_types;
 
+use item::{ApiRequest, ResponseItem};
 pub use sample::ObjectSample;
 
 const LIMITS: FetchLimits = FetchLimits {
     within: Duration::from_mins(1),
     max_body_bytes: 64 << 20,
-    max_in_flight: 16,
+    max_in_flight: 128,
     keep_alive: true,
 };
 
@@ -236,6 +237,21 @@ impl ProviderApi {
         self.access.tenant_header.is_some()
     }
 
+    /// Fills the templates of a request with the settings and with the values of `item`.
+    pub(crate) fn request(&self, call: &Call, item: ResponseItem<'_>) -> Result<ApiRequest> {
+        item.request(call, &self.values).ok_or_else(|| {
+            self.error(format!(
+                "did not return a value that is needed for the request {}",
+                call.path
+            ))
+        })
+    }
+
+    /// Returns the minimum time between two requests.
+    pub(crate) fn interval(&self) -> Duration {
+        self.access.interval.map_or(Duration::ZERO, Into::into)
+    }
+
     /// Reserves the next time at which a request may be sent.
     fn take_turn(&self) -> Instant {
         let mut next = self
@@ -243,7 +259,7 @@ impl ProviderApi {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let send_at = Instant::now().max(*next);
-        *next = send_at + self.access.interval.map_or(Duration::ZERO, Into::into);
+        *next = send_at + self.interval();
         send_at
     }
 

@@ -10,10 +10,11 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::error::chain;
+use sekali_model::event::CUSTOMER_STATE;
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_order::RowChange;
 use sekali_sources::Source;
-use sekali_sources::objects::{EndpointsApi, FetchRules};
+use sekali_sources::objects::{CustomerReads, EndpointsApi, FetchRules};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_status::health::set_to_test;
@@ -87,7 +88,10 @@ impl EndpointCheck {
             .await?
             .into_iter()
             .flat_map(|(_, handler)| handler.types);
-        let needed_types = of_effects.chain(of_handlers).collect();
+        let for_states = self.source.customer_reads.iter();
+        let for_states = for_states.flat_map(CustomerReads::event_types).cloned();
+        let mut needed_types = BTreeSet::from_iter(of_effects.chain(of_handlers).chain(for_states));
+        needed_types.remove(CUSTOMER_STATE);
 
         let causes = self.find_problems(
             &all,

@@ -5,6 +5,7 @@
 //! | [`reconcile`] | the provider's log                                    | the events that never arrived            |
 //! | [`import`]    | objects                                               | each one that corrects or records a row  |
 //! | [`fetch`]     | the object of a notice, for the worker that holds it  | what the notice announced                |
+//! | [`customers`] | all that belongs to one customer                      | that customer's state                    |
 //! | [`endpoint`]  | the webhook's settings                                | nothing                                  |
 //!
 //! [`api`] makes all requests, from descriptions that are data. No provider has code of its own.
@@ -25,6 +26,7 @@
 //! change any item. Programs depend on `sekali`.
 
 pub mod api;
+pub mod customers;
 pub mod endpoint;
 pub mod fetch;
 pub mod import;

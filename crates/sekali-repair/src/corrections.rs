@@ -66,10 +66,12 @@ impl Transaction for Erase {
         for sql in [
             "delete from webhook_payloads where seq = ?",
             "delete from webhook_addresses where seq = ?",
+            "delete from webhook_customer_reads where inbox_seq = ?",
             // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
             "update webhook_attempts set message = null where inbox_seq = ? and attempt > 0",
             "update webhook_variants set body = null, headers = '{}' where inbox_seq = ?",
-            "update webhook_outbox set body = null, topic = null, error_message = null where inbox_seq = ?",
+            "update webhook_outbox set body = null, topic = null, error_message = null, \
+             handler_response = null where inbox_seq = ?",
             "update webhook_outbox_attempts set message = null \
              where message_seq in (select seq from webhook_outbox where inbox_seq = ?)",
             DISCARD_MESSAGES,

@@ -2,7 +2,7 @@
 //! admission is not blocked.
 //!
 //! Keys are kept much longer than payloads, so a duplicate is still detected after the payload is
-//! pruned. Pending events, entities and tombstones are never deleted.
+//! pruned. Pending events, entities, tombstones and each customer's newest state are never deleted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -136,13 +136,26 @@ impl Pruned {
     }
 }
 
+/// Whether the event `i` is its customer's newest state, from which `refresh --stored` works.
+macro_rules! is_newest_state {
+    () => {
+        "(i.event_type = 'sekali.customer' and i.processing_status <> 'erased' and not exists ( \
+         select 1 from webhook_inbox n where n.customer_id = i.customer_id and n.customer_id <> '' and n.source = i.source \
+         and n.scope = i.scope and n.event_type = i.event_type and n.occurred_at > i.occurred_at))"
+    };
+}
+
 /// Selects a batch of payloads. Like the queries below, it has the columns `row_id`, `at_ms`,
 /// `is_deletable` and `source`.
-const PAYLOADS: &str = "select p.seq as row_id, i.received_at as at_ms, \
+const PAYLOADS: &str = concat!(
+    "select p.seq as row_id, i.received_at as at_ms, \
     i.processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
     and not exists (select 1 from webhook_outbox o where o.inbox_seq = p.seq \
-    and o.processing_status not in ('processed', 'discarded')) as is_deletable, i.source \
-    from webhook_payloads p join webhook_inbox i on i.seq = p.seq where p.seq > ? order by p.seq limit ?";
+    and o.processing_status not in ('processed', 'discarded')) and not ",
+    is_newest_state!(),
+    " as is_deletable, i.source \
+    from webhook_payloads p join webhook_inbox i on i.seq = p.seq where p.seq > ? order by p.seq limit ?"
+);
 
 const KEYS: &str = "select seq as row_id, received_at as at_ms, \
     processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
@@ -160,12 +173,17 @@ const ATTEMPTS: &str = "select id as row_id, started_at as at_ms, \
     (select i.source from webhook_inbox i where i.seq = a.inbox_seq) as source \
     from webhook_attempts a where id > ? order by id limit ?";
 
-const MESSAGES: &str = "select seq as row_id, created_at as at_ms, \
-    processing_status = 'processed' or (processing_status = 'discarded' \
+const MESSAGES: &str = concat!(
+    "select seq as row_id, created_at as at_ms, \
+    processing_status = 'processed' and coalesce((select not ",
+    is_newest_state!(),
+    " from webhook_inbox i where i.seq = o.inbox_seq), true) \
+    or (processing_status = 'discarded' \
     and not exists (select 1 from webhook_outbox_parcels p where p.destination = o.destination \
     and p.received_at <= o.created_at)) as is_deletable, \
     (select i.source from webhook_inbox i where i.seq = o.inbox_seq) as source \
-    from webhook_outbox o where seq > ? order by seq limit ?";
+    from webhook_outbox o where seq > ? order by seq limit ?"
+);
 
 const SENDS: &str = "select id as row_id, started_at as at_ms, 1 as is_deletable, \
     (select i.source from webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq \

@@ -68,10 +68,12 @@ use super::source::{
 };
 
 mod answer;
+mod refresh;
 mod summary;
 
 pub use answer::AppAnswer;
 pub use answer::{AppReply, TooOld};
+pub use refresh::SignedRequest;
 pub use summary::{late_in, missed_in, read_summary, similar_pattern, summarize, summary_parts};
 
 /// The version of the protocol.
@@ -460,6 +462,10 @@ impl AppProtocol {
         &self.url
     }
 
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Returns whether a request that starts now should ask for the list of handlers.
     /// If so, it also schedules the next turn.
     ///
@@ -541,12 +547,13 @@ impl AppProtocol {
     }
 
     fn sign(&self, seconds: i64, body: &[u8]) -> String {
-        let signer = self
-            .signer
-            .clone()
-            .chain_update(format!("{SIGNATURE_PREFIX}\n{seconds}\n"));
-        let digest = signer.chain_update(body).finalize().into_bytes();
-        format!("t={seconds},v1={}", hex::encode(digest))
+        let digest = self.mac(SIGNATURE_PREFIX, seconds, body).finalize();
+        format!("t={seconds},v1={}", hex::encode(digest.into_bytes()))
+    }
+
+    fn mac(&self, prefix: &str, seconds: i64, body: &[u8]) -> Hmac<Sha256> {
+        let start = format!("{prefix}\n{seconds}\n");
+        self.signer.clone().chain_update(start).chain_update(body)
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use sekali_db::{SchemaCheckTarget, StatementBatch};
 use sekali_model::error::Failure;
-use sekali_model::event::ClaimedEvent;
+use sekali_model::event::{CUSTOMER_STATE, ClaimedEvent};
 use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
@@ -487,6 +487,11 @@ impl Effect {
 
     /// Returns whether the effect applies to an event type.
     pub fn matches(&self, event_type: &str) -> bool {
+        // A customer's state looks like none of the provider's events, so an effect that was
+        // written for all of those would fail on it. Handlers choose their types themselves.
+        if event_type == CUSTOMER_STATE && !self.is_for_app() {
+            return self.when.iter().any(|pattern| pattern == event_type);
+        }
         self.when.is_empty()
             || self
                 .when

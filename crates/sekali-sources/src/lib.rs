@@ -60,9 +60,9 @@ pub use effect::{
     EffectDefinition, EventField, FieldRef, FieldRefs, NoRow, ValueDefinition, ValuePath,
 };
 pub use source::{
-    Addresses, ApiSettings, EnvironmentSetting, ImportSettings, Mode, Network, Ordering, RateLimit,
-    ReconcileSettings, RetryConfig, SchemeRef, SecretRef, SourceDefinition, UnfinishedSettings,
-    Work,
+    Addresses, ApiSettings, EnvironmentSetting, FetchCustomers, ImportSettings, Mode, Network,
+    Ordering, RateLimit, ReconcileSettings, RetryConfig, SchemeRef, SecretRef, SourceDefinition,
+    UnfinishedSettings, Work,
 };
 
 // Validated sources and effects.
@@ -96,3 +96,4 @@ pub use source::{
     CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, NOTICE_TYPE, Notice, NoticeKind,
     ORIGIN_HEADER,
 };
+pub use source::{ExpectedChange, ObjectOwner, ReadCause, is_usable_id};

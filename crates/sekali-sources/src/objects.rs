@@ -12,8 +12,10 @@ use sekali_verify::{Pointer, Span, ValueSources};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+mod customer;
 mod thin_types;
 
+pub use customer::{CustomerLink, CustomerReads, StatePart};
 pub(crate) use thin_types::{ThinTypeGroup, thin_types};
 
 macro_rules! files {
@@ -80,6 +82,8 @@ pub struct ObjectApi {
     pub objects: Vec<ObjectDescription>,
     /// What `fetch = true` does.
     pub fetch: Option<FetchRules>,
+    /// What `fetch_customers` reads.
+    pub customer: Option<CustomerReads>,
     /// How the provider shows its webhook endpoints.
     pub endpoint: Option<EndpointsApi>,
 }

@@ -13,7 +13,7 @@ use http::Method;
 use sekali_db::error::{DbError, Error, Result};
 use sekali_db::{Cell, Check, Conn, ConvertedRow, TableWriter};
 use sekali_model::edition::Edition;
-use sekali_model::event::{ClaimedEvent, Sender};
+use sekali_model::event::{CUSTOMER_STATE, ClaimedEvent, Sender};
 use sekali_model::facts::IdempotencyKeyForm;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, Tie};
@@ -32,12 +32,13 @@ use crate::effect::{ContextPaths, Effect, EffectValues, RowEffect, ordered_table
 use crate::forward::Forward;
 use crate::handler::Handler;
 use crate::mapping::{FieldReader, Mapping};
-use crate::objects::ObjectApi;
+use crate::objects::{CustomerReads, ObjectApi};
 
 mod addresses;
 mod api;
 mod body_secrets;
 mod config;
+mod customers;
 mod environment;
 mod fetch;
 mod ignored;
@@ -56,6 +57,7 @@ pub use addresses::{Addresses, Network};
 pub use api::{ApiSettings, ImportSettings, ReconcileSettings, UnfinishedSettings};
 pub use body_secrets::hide_body_secret;
 pub use config::SourceDefinition;
+pub use customers::{ExpectedChange, FetchCustomers, ObjectOwner, ReadCause, is_usable_id};
 pub use environment::EnvironmentSetting;
 pub use fetch::{
     CHANGED_BACK_HEADER, CREATED_HEADER, FETCHED, IMPORTED, NOTICE_TYPE, Notice, NoticeKind,
@@ -151,6 +153,9 @@ pub struct Source {
     pub preset: Option<&'static Preset>,
     /// How objects are read from the provider's API.
     pub objects: ObjectApi,
+    /// What `fetch_customers` reads, if it is set.
+    #[doc(hidden)]
+    pub customer_reads: Option<CustomerReads>,
     /// Whether `import.handlers` applies.
     /// Messages to applications are then held until the first import is complete.
     pub imports_to_handlers: bool,
@@ -262,6 +267,7 @@ impl Source {
             imports_to_handlers: config.imports_to_handlers(&objects),
             lacks_event_id: preset.is_none() && config.map.event_id.is_none(),
             believes_unsigned_state: config.believes_unsigned_state(&objects),
+            customer_reads: config.customer_reads(&objects)?,
             objects,
             fetches: config.fetches(),
             knows_log: config.log_api().is_some(),
@@ -374,6 +380,7 @@ impl Source {
                     Error::config(key, problem)
                 })?;
         }
+        self.check_states_are_used()?;
         Ok(self)
     }
 
@@ -596,6 +603,9 @@ impl Source {
         let mut payloads = self.mapping.payloads(self.preset);
         if !payloads.types.is_empty() {
             payloads.types.extend(self.unprefixed_thin_types());
+            if self.customer_reads.is_some() {
+                payloads.types.push(CUSTOMER_STATE.to_owned());
+            }
         }
         payloads
     }

@@ -31,6 +31,7 @@ pub mod addresses;
 pub mod bodies;
 mod index;
 mod search;
+pub mod states;
 mod timeline;
 
 pub use bodies::LookedBack;

@@ -17,7 +17,8 @@ use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
 use sekali_model::document::Document;
 use sekali_model::event::{
-    ClaimedEvent, Delivery, EntityKey, InitialState, NewEvent, variant_id, webhook_id, with_suffix,
+    CUSTOMER_STATE, ClaimedEvent, Delivery, EntityKey, InitialState, NewEvent, variant_id,
+    webhook_id, with_suffix,
 };
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::fingerprint::payload_hash;
@@ -481,6 +482,13 @@ fn map_event(
         .event_type
         .take()
         .unwrap_or_else(|| "unknown".to_owned());
+    // Handlers believe a state, so the secret of the webhooks must not be enough to write one.
+    if event_type == CUSTOMER_STATE {
+        return Err(Refusal {
+            reason: Reason::FieldInvalid,
+            event_id: Some(event_id),
+        });
+    }
     let payload_hash = payload_hash(raw.body);
     let position = Position {
         version: fields.version,

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `synchronous`, `forward` | senders that wait for an answer, and applications that give it |
 //! | `notices`, [`fetcher`] | deliveries whose object has to be read from the provider |
+//! | [`customers`] | events after which their customer has to be read from the provider |
 //! | `replay`, [`resend`] | stored events that an operator wants applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
@@ -13,6 +14,7 @@
 //! | `unstored` | the alert that is sent while the database is down |
 
 pub(super) mod closed;
+pub mod customers;
 pub mod fetcher;
 pub mod forget;
 pub(super) mod forward;

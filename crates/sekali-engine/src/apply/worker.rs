@@ -9,6 +9,7 @@ use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 use sekali_sources::Sources;
 use sekali_sources::forward::Forwarder;
+use tokio::sync::watch;
 
 use super::awaited::WaitingEvents;
 use super::load::OwnerCache;
@@ -41,6 +42,8 @@ pub(crate) struct Worker {
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
     /// Reads the objects of notices.
     pub(crate) fetchers: Fetchers,
+    /// Tells the readers of customers in this process that they have work.
+    pub(crate) customers_due: watch::Sender<()>,
     /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
     /// Notified when there are new messages to deliver.

@@ -3,14 +3,16 @@
 use std::time::{Duration, Instant};
 
 use sekali_model::error::Failure;
+use sekali_model::event::CUSTOMER_STATE;
 use sekali_model::observer::DeliveryAttempt;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::retry::{WAIT_FOR_ROW, pause_before_next_check};
+use sekali_sources::app::AppAnswer;
 use sekali_sources::outbox::{Answer, Destination};
 
 use super::outgoing::{loggable, redacted_error};
 use super::{DestinationState, Relay, SendResult};
-use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
+use crate::store::{HandledState, LeasedMessage, NextAttempt, SettledMessage};
 
 impl Relay {
     /// Returns a message's status update, and reports the attempt to the circuit breaker and the
@@ -61,6 +63,7 @@ impl Relay {
             next_attempt: retry_in.map(to_ms).map(NextAttempt::In),
             attempt: recorded_attempt,
             attempts: used_attempts,
+            state: handled.and_then(|handled| handled_state(message, handled)),
             duration_us: i64::try_from(result.took.as_micros()).unwrap_or(i64::MAX),
             ..unattempted(message)
         };
@@ -155,6 +158,18 @@ impl Relay {
     }
 }
 
+/// Returns what the handlers did with a message, if it is a customer's state and they have run.
+fn handled_state(message: &LeasedMessage, answer: &AppAnswer) -> Option<HandledState> {
+    let is_skipped = matches!(answer.reason, Some(Reason::OlderTime | Reason::NoEffect));
+    if message.event_type != CUSTOMER_STATE || is_skipped {
+        return None;
+    }
+    let changes = answer.changes();
+    Some(HandledState {
+        changes: changes.map(|changes| serde_json::Value::from(changes).to_string()),
+    })
+}
+
 /// Returns a status update that leaves a message pending and counts no attempt.
 pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
     SettledMessage {
@@ -171,6 +186,7 @@ pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
         duration_us: 0,
         decided_at: Instant::now(),
         fence: None,
+        state: None,
     }
 }
 

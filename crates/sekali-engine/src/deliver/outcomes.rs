@@ -48,9 +48,9 @@ impl Default for PendingResults {
 }
 
 /// Returns whether a result can wait for a shared transaction: the message was accepted, and no
-/// successor can depend on it.
+/// other message can depend on it.
 pub(super) fn can_wait(result: &SettledMessage) -> bool {
-    result.status == Status::Processed && result.order_key.is_none()
+    result.status == Status::Processed && result.order_key.is_none() && result.state.is_none()
 }
 
 impl Relay {
@@ -66,7 +66,10 @@ impl Relay {
             let remainders = lock_leases(leases).remainders_after(|seq| done.contains(&seq));
             if let Some(were_all_held) = self.write_results(updates.clone(), remainders).await {
                 lock_leases(leases).finish(|seq| done.contains(&seq));
-                if updates.iter().any(|update| update.status.is_pending()) {
+                // A state's success makes the older failures of its customer due.
+                let schedules =
+                    |update: &SettledMessage| update.status.is_pending() || update.state.is_some();
+                if updates.iter().any(schedules) {
                     self.claims.wake.announce_scheduled();
                 }
                 return were_all_held;

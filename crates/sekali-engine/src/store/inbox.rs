@@ -86,7 +86,7 @@ use admission::{ADMIT_STEP, ADMIT_TIMEOUT};
 pub use admission::{AdmissionResult, WorkerLease};
 pub use codes::IsStored;
 use columns::{event_columns, has_facts, shared_len, shared_values};
-pub use erased::erased_at;
+pub use erased::{erased_at, is_customer_erased};
 pub use fast_path::FastAdmit;
 use key::{EventKey, event_key};
 use known::{ExistingEvent, admit_not_inserted, find_known};

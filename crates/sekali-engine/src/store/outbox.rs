@@ -33,6 +33,7 @@ mod predecessor;
 mod repeats;
 mod rivals;
 mod settle;
+mod states;
 
 pub(crate) use leased_message::LeasedMessage;
 use predecessor::PREDECESSOR;
@@ -41,6 +42,7 @@ pub(crate) use settle::ATTEMPTS;
 pub use settle::wake;
 pub(super) use settle::wake_seqs;
 pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
+pub(crate) use states::HandledState;
 
 /// Maximum total body size per insert, because MySQL receives a statement as one packet.
 const MAX_INSERT_BYTES: usize = 4 << 20;

@@ -17,6 +17,7 @@ use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
+use sekali_provider::customers::CustomerReader;
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretsQuery, Sources};
@@ -141,6 +142,10 @@ impl RunningServices {
                 schedules.extend(provider.schedules()?);
             }
         }
+        let mut readers = Vec::new();
+        for provider in config.providers(&sources) {
+            readers.extend(provider.customer_reader()?.map(Arc::new));
+        }
         let mut warnings = config.enforce(&sources)?;
         if let Some(max_packet) = process.store.max_packet() {
             let oversized = config.oversized_bodies(&sources, max_packet).into_iter();
@@ -196,10 +201,26 @@ impl RunningServices {
                 )
             });
 
-        let background_tasks =
+        let mut background_tasks =
             spawn_background_tasks(process, config, &engine, &destinations, health, schedules);
+        if process.role.applies() {
+            background_tasks.extend(readers.iter().map(|reader| {
+                let state = (
+                    reader.clone(),
+                    process.store.clone(),
+                    engine.reader_signals(),
+                );
+                let run = |(reader, store, signals)| CustomerReader::run(reader, store, signals);
+                process
+                    .store
+                    .supervisor()
+                    .spawn("reading customers", state, run)
+            }));
+        }
 
-        let routers = [http::public(app.clone()), http::internal(app), admin];
+        let refresh = http::refresh::routes(&engine, &readers, &destinations);
+        let public = http::public(app.clone()).merge(refresh);
+        let routers = [public, http::internal(app), admin];
         for (routes, router) in process.routes.iter().zip(routers) {
             routes.replace(router, Some(receiver.memory().clone()));
         }

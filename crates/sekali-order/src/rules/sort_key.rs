@@ -202,6 +202,19 @@ impl fmt::Display for SortKey {
 }
 
 impl SortKey {
+    /// Returns the key of an event whose position alone decides, because no other event of its
+    /// entity has the same time.
+    pub fn of_position(position: Position) -> Self {
+        Self {
+            after: None,
+            epoch_ms: None,
+            outranks_versions: false,
+            position,
+            sequence: None,
+            tie: TiePlace::Id,
+        }
+    }
+
     /// Returns the number that stands for the version. A missing version is 0, below all others.
     fn version_number(&self) -> u128 {
         const ABOVE_ALL_VERSIONS: u128 = 1 << 64;

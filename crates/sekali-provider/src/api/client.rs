@@ -77,6 +77,10 @@ pub(crate) struct Client<'r> {
     pub(crate) tenant: String,
     /// Counts the requests.
     pub(crate) requests: Option<&'r AtomicU64>,
+    /// Whether the caller has paced the next request, so that it need not wait for its turn.
+    pub(crate) is_next_paced: bool,
+    /// The status of the last response.
+    pub(crate) last_status: Option<StatusCode>,
 }
 
 impl<'r> Client<'r> {
@@ -87,6 +91,8 @@ impl<'r> Client<'r> {
             on_wait,
             credential: None,
             requests: None,
+            is_next_paced: false,
+            last_status: None,
             max_retries: 4,
             deadline: None,
             headers: api.access.headers.clone(),
@@ -185,9 +191,11 @@ impl<'r> Client<'r> {
         let mut pauses = 0;
 
         loop {
+            self.last_status = None;
             self.wait_for_turn().await?;
             match self.send_once(target, request.clone()).await {
                 Ok(response) => {
+                    self.last_status = Some(response.status());
                     let is_limited = self.record_pause(&response, BACKOFF.delay(pauses)).await?;
                     if is_limited && pauses < MAX_PAUSES {
                         pauses += 1;
@@ -283,7 +291,7 @@ impl<'r> Client<'r> {
 
     /// Waits until no node has paused this host, and then until the API's minimum interval between
     /// requests has passed.
-    async fn wait_for_turn(&self) -> Result<()> {
+    async fn wait_for_turn(&mut self) -> Result<()> {
         loop {
             let pause = self.store.read(ReadApiPause(self.api.host.clone())).await?;
             if pause.is_zero() {
@@ -300,7 +308,9 @@ impl<'r> Client<'r> {
             (self.on_wait)(ApiWait::RateLimit(pause));
             sleep(pause).await;
         }
-        sleep_until(self.api.take_turn()).await;
+        if !std::mem::take(&mut self.is_next_paced) {
+            sleep_until(self.api.take_turn()).await;
+        }
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::client::{ApiResponse, Client, SentAt};
 use super::envelope::{FetchedObject, SourceObjectKind};
 use super::item::{ApiRequest, ResponseItem};
-use super::pages::Pager;
+use super::pages::{Pager, with_whole_lists};
 
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -107,16 +107,6 @@ impl<'r> ObjectReader<'r> {
         ended_at - nanos(took + self.margin)
     }
 
-    fn request(&self, call: &Call, item: ResponseItem<'_>) -> Result<ApiRequest> {
-        let api = self.client.api;
-        item.request(call, &api.values).ok_or_else(|| {
-            api.error(format!(
-                "did not return a value that is needed for the request {}",
-                call.path
-            ))
-        })
-    }
-
     /// Builds the request for one object.
     pub(crate) fn request_for(&self, object: &ObjectDescription, id: &str) -> Option<ApiRequest> {
         self.request_by_id(object.one.as_ref()?, id)
@@ -142,7 +132,7 @@ impl<'r> ObjectReader<'r> {
                  api.read",
             )
         })?;
-        Ok(Pager::new(api, listing, self.request(call, item)?))
+        Ok(Pager::new(api, listing, api.request(call, item)?))
     }
 
     /// Reads the next page of a list. It is empty after the last one.
@@ -233,11 +223,9 @@ impl<'r> ObjectReader<'r> {
     ) -> Result<Vec<FetchedObject>> {
         let mut reads = Vec::with_capacity(items.len());
         for mut json in items {
-            for (pointer, call) in &kind.object.inner {
-                json = self
-                    .with_whole_list(&kind.object, ResponseItem(&json), pointer, call)
-                    .await?
-                    .unwrap_or(json);
+            if let Some(listing) = &kind.object.pages {
+                json =
+                    with_whole_lists(&mut self.client, listing, &kind.object.inner, json).await?;
             }
 
             let member = kind.object.id_member();
@@ -258,48 +246,5 @@ impl<'r> ObjectReader<'r> {
             });
         }
         Ok(reads)
-    }
-
-    /// Returns the object with the whole list at `pointer`, or `None` if that list is complete
-    /// already.
-    async fn with_whole_list(
-        &mut self,
-        object: &ObjectDescription,
-        item: ResponseItem<'_>,
-        pointer: &str,
-        call: &Call,
-    ) -> Result<Option<Box<RawValue>>> {
-        let Some((listing, list)) = object.pages.as_ref().zip(item.find(pointer)) else {
-            return Ok(None);
-        };
-        let flag = listing.has_more.as_ref().and_then(|at| list.at(at));
-        let Some(flag) = flag.filter(|flag| flag.text() == "true") else {
-            return Ok(None);
-        };
-
-        let mut pages = self.list(object, call, item)?;
-        let mut all = Vec::new();
-        while let Some(page) = pages.next(&mut self.client).await? {
-            all.extend(page.items);
-        }
-
-        // Clear the flag, and replace the list's first page with all items.
-        let ended = item.replacing(flag, "false");
-        let whole = || {
-            let item = ResponseItem::parse(ended.as_bytes())?;
-            let first = item.find(pointer)?.at(&listing.items)?;
-            // The provider announced more items.
-            // If none came, the list is incomplete, and would delete rows that still belong to it.
-            if all.len() <= first.elements()?.len() {
-                return None;
-            }
-            RawValue::from_string(item.replacing(first, to_raw_value(&all).ok()?.get())).ok()
-        };
-        whole().map(Some).ok_or_else(|| {
-            self.client.api.error(format!(
-                "did not return the remaining items of the list {pointer} of a {}",
-                object.name
-            ))
-        })
     }
 }

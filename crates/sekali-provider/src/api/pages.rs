@@ -3,15 +3,15 @@
 //! A response that does not look as described is an error.
 //! Skipping it would report that nothing is missing.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use http::{HeaderMap, StatusCode};
 use sekali_db::error::Result;
 use sekali_model::event::Hash;
 use sekali_sources::objects::ListFormat;
-use sekali_verify::api::Paging;
+use sekali_verify::api::{Call, Paging};
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use sha2::{Digest as _, Sha256};
 
 use super::client::{ApiResponse, Client};
@@ -246,6 +246,63 @@ impl<'r> Pager<'r> {
             ..self.first.clone()
         }))
     }
+}
+
+/// Reads all items of a list. `item` has the values for its request.
+pub(crate) async fn whole_list(
+    client: &mut Client<'_>,
+    listing: &ListFormat,
+    call: &Call,
+    item: ResponseItem<'_>,
+) -> Result<Vec<Box<RawValue>>> {
+    let api = client.api;
+    let mut pages = Pager::new(api, listing.clone(), api.request(call, item)?);
+    let mut all = Vec::new();
+    while let Some(page) = pages.next(client).await? {
+        all.extend(page.items);
+    }
+    // The pager ends quietly for a tenant that has disconnected, but that list is not empty.
+    match client.last_status {
+        Some(status) if pages.is_refused() => Err(client.failure(status)),
+        _ => Ok(all),
+    }
+}
+
+/// Reads the rest of each list inside an object that the provider has cut short.
+/// `inner` has the request for each such list, by its pointer.
+pub(crate) async fn with_whole_lists(
+    client: &mut Client<'_>,
+    listing: &ListFormat,
+    inner: &BTreeMap<String, Call>,
+    mut object: Box<RawValue>,
+) -> Result<Box<RawValue>> {
+    for (pointer, call) in inner {
+        let item = ResponseItem(&object);
+        let flag = listing.has_more.as_ref();
+        let flag = flag.and_then(|at| item.find(pointer)?.at(at));
+        let Some(flag) = flag.filter(|flag| flag.text() == "true") else {
+            continue;
+        };
+        let all = whole_list(client, listing, call, item).await?;
+
+        // Clear the flag, and replace the list's first page with all items.
+        let ended = item.replacing(flag, "false");
+        let whole = || {
+            let item = ResponseItem::parse(ended.as_bytes())?;
+            let first = item.find(pointer)?.at(&listing.items)?;
+            // The provider announced more items.
+            // If none came, the list is incomplete, and would delete rows that still belong to it.
+            if all.len() <= first.elements()?.len() {
+                return None;
+            }
+            RawValue::from_string(item.replacing(first, to_raw_value(&all).ok()?.get())).ok()
+        };
+        object = whole().ok_or_else(|| {
+            let problem = format!("did not return the remaining items of the list {pointer}");
+            client.api.error(problem)
+        })?;
+    }
+    Ok(object)
 }
 
 /// Returns whether a response is an object that reports no error.

@@ -141,7 +141,7 @@ static NEW_SOURCE: Insert = Insert::new(
 );
 
 /// Creates or locks the row of a job.
-async fn lock_row(conn: &mut Conn<'_>, source: &str, api_host: &str) -> Result<()> {
+pub(crate) async fn lock_row(conn: &mut Conn<'_>, source: &str, api_host: &str) -> Result<()> {
     let mut rows = ValueRows::with_capacity(2, 1);
     rows.push([source, api_host].map(Value::Text));
     conn.change(BulkWrite::insert(&NEW_SOURCE, rows))

@@ -46,6 +46,9 @@ impl UsedTypes {
         if !self.is_subscribed(event_type) {
             return false;
         }
+        if self.source.reads_customer_after(event_type) {
+            return true;
+        }
 
         let is_forwarded = self
             .source

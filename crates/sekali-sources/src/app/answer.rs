@@ -48,6 +48,14 @@ pub struct AppAnswer {
     pub response: Option<StoredAnswer>,
 }
 
+impl AppAnswer {
+    /// Returns what the handlers of a customer's state say that they have changed.
+    /// Returns `None` if they did not say.
+    pub fn changes(&self) -> Option<Vec<String>> {
+        serde_json::from_slice(&self.response.as_ref()?.body).ok()
+    }
+}
+
 /// The JSON body of a library's answer.
 #[derive(Deserialize)]
 struct AnswerJson {

@@ -4,10 +4,11 @@
 
 use bytes::Bytes;
 use http::HeaderMap;
+use sekali_model::event::CUSTOMER_STATE;
 use sekali_model::headers;
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
-use sekali_verify::ValueSource;
+use sekali_verify::{Json, ValueSource};
 
 use super::{FieldReader, Mapping};
 
@@ -33,11 +34,6 @@ impl Mapping {
         let customers = &self.customers;
         let text =
             |places: &[ValueSource]| lookup.borrow_text(places, MAX_KEY_BYTES).ok().flatten();
-        let is_among = |patterns: &[String], text: &str| {
-            patterns
-                .iter()
-                .any(|pattern| matches_pattern(pattern, text))
-        };
 
         // An event about the customer itself, such as `customers/update`, has the id in another
         // place than an order does.
@@ -55,7 +51,13 @@ impl Mapping {
             .chunks(1)
             .filter_map(text)
             .map(|id| id.trim_start_matches(&customers.prefix).to_owned())
-            .find(|id| !id.is_empty() && id != GUEST_ID && !is_among(&customers.guests, id))
+            .find(|id| self.is_customer_id(id))
+            .or_else(|| customer_of_state(lookup))
+    }
+
+    /// Returns whether an id is that of a customer, and not a guest's.
+    pub fn is_customer_id(&self, id: &str) -> bool {
+        !id.is_empty() && id != GUEST_ID && !is_among(&self.customers.guests, id)
     }
 
     /// Reads the customer's id from a stored event's headers and body.
@@ -70,4 +72,28 @@ impl Mapping {
         }
         self.look(headers, body, |lookup| self.customer_id(&lookup))
     }
+}
+
+fn is_among(patterns: &[String], text: &str) -> bool {
+    patterns
+        .iter()
+        .any(|pattern| matches_pattern(pattern, text))
+}
+
+/// Returns the customer's id if the event is a customer's state, which no mapping describes.
+fn customer_of_state(lookup: &FieldReader<'_>) -> Option<String> {
+    let state = lookup.view.json()?;
+    if member(state, "type")?.as_str()? != CUSTOMER_STATE {
+        return None;
+    }
+    let id = member(member(state, "customer")?, "id")?;
+    id.as_str().map(str::to_owned)
+}
+
+fn member<'j>(object: &'j Json<'j>, name: &str) -> Option<&'j Json<'j>> {
+    let Json::Object(members) = object else {
+        return None;
+    };
+    let found = members.iter().find(|(key, _)| key.as_str() == Some(name));
+    found.map(|(_, value)| value)
 }

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_model::event::{CUSTOMER_STATE, ClaimedEvent, EntityKey};
 use sekali_model::headers::{self, is_credential};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_order::{PayloadFacts, RemappedEvent};
@@ -23,7 +23,8 @@ impl Mapping {
     /// Finds out what the preset's rules say about a stored event, and which entity it has under
     /// each revision.
     pub fn read_stored(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> RemappedEvent {
-        if self.rules.all.is_empty() || event.entity_id.is_empty() {
+        let is_mapped = !event.entity_id.is_empty() && event.event_type != CUSTOMER_STATE;
+        if self.rules.all.is_empty() || !is_mapped {
             return RemappedEvent::default();
         }
 

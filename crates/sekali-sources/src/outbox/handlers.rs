@@ -1,6 +1,7 @@
 //! Publishes messages to an application's handlers, and sends them the requests of commands.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
@@ -9,7 +10,8 @@ use sekali_model::observer::Observer;
 
 use super::{Answer, Message, Publisher, Sending};
 use crate::app::{
-    AppAnswer, AppEvent, AppProtocol, AppReply, AppRequest, FORWARD, LibraryAction, TooOld,
+    AppAnswer, AppEvent, AppProtocol, AppReply, AppRequest, FORWARD, LibraryAction, SignedRequest,
+    TooOld,
 };
 use crate::forward::{ForwardSettings, Forwarder, check_target, scoped_key};
 use crate::source::{IMPORTED, ORIGIN_HEADER, Source};
@@ -63,6 +65,29 @@ impl Handlers {
     /// Returns the application's URL.
     pub fn url(&self) -> &str {
         self.app.url()
+    }
+
+    /// Returns how long the handlers may take for one event.
+    pub fn timeout(&self) -> Duration {
+        self.app.timeout()
+    }
+
+    /// Returns when the application has signed a request for `refresh`, in Unix seconds.
+    /// Returns `None` if the signature is not that application's.
+    pub fn refresh_signed_at(&self, signature: &str, body: &[u8]) -> Option<i64> {
+        self.app.refresh_signed_at(signature, body)
+    }
+
+    /// Returns the request for an event, which the application has asked for and runs itself.
+    pub fn signed(&self, event: &AppEvent) -> serde_json::Result<SignedRequest> {
+        let request = AppRequest {
+            destination: &self.destination,
+            event,
+            forward_key: None,
+            action: None,
+            wants_handlers: false,
+        };
+        self.app.signed(&request, self.clock.now_ms())
     }
 
     /// Sends an event with an action. Only commands call this.

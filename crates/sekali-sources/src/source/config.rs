@@ -23,6 +23,7 @@ use serde::Deserialize;
 
 use super::addresses::Addresses;
 use super::api::{ApiSettings, ImportSettings, ReconcileSettings};
+use super::customers::FetchCustomers;
 use super::environment::EnvironmentSetting;
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 use crate::effect::{Effect, EffectDefinition, build_effects};
@@ -160,6 +161,9 @@ pub struct SourceDefinition {
     pub import: Option<ImportSettings>,
     /// Whether the provider's API is asked for the object of each delivery.
     pub fetch: Option<bool>,
+    /// Whether an event about a customer's plan or money makes Sekali read that customer's whole
+    /// state, or which parts of it.
+    pub fetch_customers: Option<FetchCustomers>,
     /// What applying an event does.
     #[serde(default)]
     pub effect: Vec<EffectDefinition>,

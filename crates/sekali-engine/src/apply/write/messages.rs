@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_model::event::{CUSTOMER_STATE, ClaimedEvent, EntityKey};
 use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Status;
-use sekali_order::{LatestResend, Placement, StatePlacement};
+use sekali_order::{LatestResend, Placement, SortKey, StatePlacement};
 use sekali_sources::{Effect, PlannedMessage};
 use sha2::{Digest as _, Sha256};
 
@@ -109,6 +109,11 @@ impl<'e> MessageBuffer<'e> {
                 .find(|by_states| by_states.destination == message.planned.to);
             let sort_key = match by_states {
                 Some(by_states) => by_states.sort_key.clone(),
+                // `refresh` hands a state to the application before it is applied. So the key of a
+                // state must not depend on what is stored about its entity, such as a reset.
+                None if event.event_type == CUSTOMER_STATE => {
+                    SortKey::of_position(event.position.clone()).to_string()
+                }
                 None => placement.sort_key.to_string(),
             };
             *placed = Some(HandlerPosition {

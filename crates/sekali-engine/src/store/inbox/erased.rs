@@ -19,7 +19,7 @@ use std::borrow::Cow;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind};
-use sekali_model::event::{Delivery, Provenance};
+use sekali_model::event::{CustomerKey, Delivery, Provenance};
 
 use super::known::{ERASED, ExistingEvent, find_known};
 use crate::store::erasures::{ErasureKey, ErasureMark, revive};
@@ -151,4 +151,24 @@ async fn read_marks(
         marks[delivery_index].push(mark);
     }
     Ok(marks)
+}
+
+/// Returns whether a customer, or that customer's tenant, was ever erased.
+pub async fn is_customer_erased(conn: &mut Conn<'_>, customer: &CustomerKey) -> Result<bool> {
+    let Some(erasure_key) = ErasureKey::read(conn).await? else {
+        return Ok(false);
+    };
+    let CustomerKey { source, scope, id } = customer;
+    let masks = [
+        erasure_key.tenant(source, scope),
+        erasure_key.customer(source, scope, id),
+    ];
+
+    let mut rows = ValueRows::with_capacity(1, masks.len());
+    for mask in &masks {
+        rows.push([mask.as_str().into()]);
+    }
+    let times = conn.select_all(&MARKS, &rows, |_, row| row.get::<Option<i64>>("erased_at"));
+    let times = times.await.step("look for erasures")?;
+    Ok(times.iter().any(Option::is_some))
 }

@@ -12,6 +12,7 @@ use sekali_model::reason::{Reason, Status};
 
 use super::predecessor::PREDECESSOR;
 use super::repeats::discard_failed_repeats;
+use super::states::{HandledState, record_handled_states};
 use crate::store::chunks::ChunkRemainder;
 use crate::store::queue::MESSAGES;
 use crate::store::timeout::WORKER_TIMEOUT;
@@ -52,6 +53,8 @@ pub(crate) struct SettledMessage {
     pub(crate) decided_at: Instant,
     /// The fencing token, if a worker pulled the message. It is the id of the existing attempt row.
     pub(crate) fence: Option<i64>,
+    /// Set if the message is a customer's state, for which the handlers have run.
+    pub(crate) state: Option<HandledState>,
 }
 
 impl SettledMessage {
@@ -343,6 +346,9 @@ impl Transaction for SettleMessages {
         }
 
         discard_failed_repeats(conn, &rows.dead_letters).await?;
+        let states = self.settled.iter();
+        let states = states.filter_map(|settled| Some((settled.seq, settled.state.as_ref()?)));
+        record_handled_states(conn, &Vec::from_iter(states), now_ms).await?;
 
         // This must follow the writes above, which may have scheduled the messages to wake.
         wake(conn, &rows.finished, now_ms).await?;
@@ -471,6 +477,7 @@ mod tests {
                 duration_us: 0,
                 decided_at: Instant::now(),
                 fence: None,
+                state: None,
             };
             store
                 .write(SettleMessages {

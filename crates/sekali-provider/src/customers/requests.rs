@@ -1,0 +1,219 @@
+//! Asks the provider's API for the parts of a customer's state.
+
+use std::sync::atomic::AtomicU64;
+
+use futures_util::future::{join, join_all};
+use http::StatusCode;
+use sekali_db::Store;
+use sekali_db::error::Error;
+use sekali_model::error::chain;
+use sekali_model::event::CustomerKey;
+use sekali_sources::is_usable_id;
+use sekali_sources::objects::{CustomerReads, StatePart};
+use sekali_verify::api::Call;
+use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::{Instant, timeout_at};
+
+use super::state::{Objects, StateParts};
+use super::store::PayForRequests;
+use super::{CustomerReader, ReadError};
+use crate::api::client::Client;
+use crate::api::item::ResponseItem;
+use crate::api::pages::{whole_list, with_whole_lists};
+
+/// The requests of one read.
+pub(super) struct Requests<'r> {
+    reader: &'r CustomerReader,
+    store: &'r Store,
+    tenant: &'r str,
+    deadline: Instant,
+    count: AtomicU64,
+}
+
+impl CustomerReader {
+    /// Returns how many requests a read makes at least.
+    pub(super) fn least_requests(&self) -> u32 {
+        let lists = self.reads.parts.iter().filter(|part| part.parent.is_none());
+        1 + lists.count() as u32
+    }
+
+    pub(super) fn requests<'r>(
+        &'r self,
+        store: &'r Store,
+        tenant: &'r str,
+        deadline: Instant,
+    ) -> Requests<'r> {
+        Requests {
+            reader: self,
+            store,
+            tenant,
+            deadline,
+            count: AtomicU64::new(0),
+        }
+    }
+
+    /// Reads all parts of a customer, for a read that has begun in the store.
+    pub(super) async fn read_parts(
+        &self,
+        store: &Store,
+        customer: &CustomerKey,
+        deadline: Instant,
+    ) -> Result<StateParts, ReadError> {
+        let requests = self.requests(store, &customer.scope, deadline);
+        let parts = timeout_at(deadline, requests.parts(&customer.id)).await;
+
+        // Only now is it known how many pages there were.
+        let made = u32::try_from(requests.count.into_inner()).unwrap_or(u32::MAX);
+        if made > self.least_requests() {
+            let further = self.cost_of(made - self.least_requests());
+            store.write(PayForRequests(further)).await?;
+        }
+        parts.unwrap_or(Err(ReadError::TooSlow))
+    }
+}
+
+impl Requests<'_> {
+    /// Returns a client whose first request the beginning of the read has paid for.
+    pub(super) fn client(&self) -> Client<'_> {
+        let mut client = Client::new(&self.reader.api, self.store, &|_| {});
+        client.max_retries = 1;
+        client.deadline = Some(self.deadline);
+        client.requests = Some(&self.count);
+        client.is_next_paced = true;
+        self.tenant.clone_into(&mut client.tenant);
+        for (name, value) in &self.reader.reads.headers {
+            let mut own = client.headers.keys();
+            if !own.any(|own| own.eq_ignore_ascii_case(name)) {
+                client.headers.insert(name.clone(), value.clone());
+            }
+        }
+        client
+    }
+
+    async fn parts(&self, id: &str) -> Result<StateParts, ReadError> {
+        let CustomerReader { reads, source, .. } = self.reader;
+        let owner = with_id(id);
+        let roots = reads.parts.iter().filter(|part| part.parent.is_none());
+        let lists = join_all(roots.map(|part| self.with_children(part, &owner)));
+        let (customer, lists) = join(self.object(&self.reader.customer_call, id), lists).await;
+        let customer = customer?;
+
+        // The provider may refuse to list what a deleted customer had. Then all lists are empty,
+        // because an invoice without its refunded charge would look paid.
+        let is_deleted = (source.objects.deleted.as_ref())
+            .and_then(|at| ResponseItem(&customer).at(at))
+            .is_some_and(|flag| flag.text() == "true");
+        let lists = match lists.into_iter().collect::<Result<Vec<_>, _>>() {
+            Ok(lists) => lists.concat(),
+            Err(ReadError::Unreadable(_)) if is_deleted => {
+                let empty = |part: &StatePart| (part.name.clone(), Objects::new());
+                reads.parts.iter().map(empty).collect()
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(StateParts {
+            customer,
+            is_deleted,
+            lists,
+        })
+    }
+
+    /// Reads a part, and then the parts that are found through it.
+    async fn with_children(
+        &self,
+        part: &StatePart,
+        customer: &RawValue,
+    ) -> Result<Vec<(String, Objects)>, ReadError> {
+        let mut client = self.client();
+        let objects = self.list(&mut client, part, customer).await?;
+
+        let mut lists = Vec::new();
+        let parts = self.reader.reads.parts.iter();
+        for child in parts.filter(|child| child.parent.as_ref() == Some(&part.name)) {
+            let mut all = Vec::new();
+            for parent in &objects {
+                if ResponseItem(parent).has_values(&child.parent_when) {
+                    all.extend(self.list(&mut client, child, parent).await?);
+                }
+            }
+            lists.push((child.name.clone(), all));
+        }
+        lists.insert(0, (part.name.clone(), objects));
+        Ok(lists)
+    }
+
+    /// Reads the objects of a part that belong to `owner`, with the whole lists inside them.
+    async fn list(
+        &self,
+        client: &mut Client<'_>,
+        part: &StatePart,
+        owner: &RawValue,
+    ) -> Result<Objects, ReadError> {
+        let listing = &self.reader.listing;
+        let read = async {
+            let mut objects = Vec::new();
+            for object in whole_list(client, listing, &part.list, ResponseItem(owner)).await? {
+                objects.push(with_whole_lists(client, listing, &part.inner, object).await?);
+            }
+            Ok(objects)
+        };
+        let objects = read.await;
+        objects.map_err(|error| classify(client, &part.name, error))
+    }
+
+    /// Reads one object.
+    async fn object(&self, call: &Call, id: &str) -> Result<Box<RawValue>, ReadError> {
+        let CustomerReader { api, source, .. } = self.reader;
+        let mut client = self.client();
+        let request = api.request(call, ResponseItem(&with_id(id)))?;
+        let response = client.call(&request).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Err(ReadError::Unknown);
+        }
+
+        let json = client.json(&response);
+        let json = json.map_err(|error| classify(&client, CustomerReads::OBJECT, error))?;
+        let object = (source.objects.one_at.as_ref()).map_or(Some(json), |at| json.at(at));
+        let has_id =
+            |object: &ResponseItem<'_>| object.member("id").is_some_and(|own| own.text() == id);
+        match object.filter(has_id) {
+            Some(object) => Ok(object.0.to_owned()),
+            None => Err(api
+                .error("answered without the object; check api.url")
+                .into()),
+        }
+    }
+
+    /// Reads the object that names the customer of an event's object.
+    /// Returns `None` if it has no customer.
+    pub(super) async fn owner_of(&self, linked_id: &str) -> Result<Option<String>, ReadError> {
+        let CustomerReader { reads, source, .. } = self.reader;
+        let link = reads.link.as_ref();
+        let Some(call) = link.and_then(|link| source.objects.object(&link.object)?.one.as_ref())
+        else {
+            return Ok(None);
+        };
+        let object = timeout_at(self.deadline, self.object(call, linked_id)).await;
+        let object = object.unwrap_or(Err(ReadError::TooSlow))?;
+
+        let owner = ResponseItem(&object)
+            .at(&reads.owner)
+            .map(ResponseItem::text);
+        Ok(owner.filter(|id| is_usable_id(id) && source.mapping.is_customer_id(id)))
+    }
+}
+
+/// Returns an object that has the value for the template `{/id}`.
+fn with_id(id: &str) -> Box<RawValue> {
+    to_raw_value(&serde_json::json!({ "id": id })).unwrap_or_default()
+}
+
+/// Decides whether an error concerns only this customer, by the response that caused it.
+fn classify(client: &Client<'_>, part: &str, error: Error) -> ReadError {
+    let problem = format!("{part}: {}", chain(&error));
+    match client.last_status.map(|status| status.as_u16()) {
+        _ if matches!(error, Error::Store { .. }) => ReadError::Store(error),
+        Some(400 | 404 | 410 | 422) => ReadError::Unreadable(problem),
+        _ => ReadError::Api(problem),
+    }
+}
