@@ -42,6 +42,7 @@ mod rebuild;
 mod reconcile;
 #[cfg(test)]
 mod reference;
+mod refresh;
 mod refusals;
 mod reload;
 mod replays;
@@ -208,6 +209,14 @@ enum Command {
     ///
     /// Exits with 0 even if events are missing, so a script should read --json.
     Reconcile(reconcile::ReconcileArgs),
+    /// Give your handlers the current state of one customer, or of all
+    ///
+    /// The source needs `fetch_customers`. Without --yes, the handlers run and are rolled back, and
+    /// the command lists what they would change. Their tasks do not run then.
+    ///
+    /// The reads share the provider's rate limit with the server, whose customers go first. Exits
+    /// with 1 if a customer could not be read, or a handler failed.
+    Refresh(refresh::RefreshArgs),
     /// Compare your rows with the provider's objects, and repair them
     ///
     /// Needs `api.key` in the source, or --file. Without --yes, it only reports. You can run it
@@ -337,6 +346,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Providers(providers) => providers.run(),
         Command::Events(events) => events.run().await,
         Command::Reconcile(reconcile) => reconcile.run().await,
+        Command::Refresh(refresh) => refresh.run().await,
         Command::Replays(replays) => replays.run().await,
         Command::Rebuild(rebuild) => rebuild.run().await,
         Command::Entities(entities) => entities.run().await,

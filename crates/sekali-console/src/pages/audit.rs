@@ -64,6 +64,7 @@ const ACTIONS: &[(&str, &str)] = &[
     ("table.swap", "Replaced a table"),
     ("store.prune", "Started deleting old data"),
     ("source.reconcile", "Started filling in missing events"),
+    ("source.refresh", "Refreshed customers"),
     ("source.import", "Started importing objects"),
     ("keys.import", "Imported event ids"),
     ("event.look", "Viewed an event's body"),

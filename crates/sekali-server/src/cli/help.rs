@@ -72,7 +72,14 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
     ),
     (
         "Events",
-        &["events", "replays", "reconcile", "refusals", "sources"],
+        &[
+            "events",
+            "replays",
+            "reconcile",
+            "refresh",
+            "refusals",
+            "sources",
+        ],
     ),
     (
         "Entities and your tables",
