@@ -17,6 +17,7 @@ pub use words::without_texts_of;
 
 mod folded;
 mod inner;
+mod state;
 mod words;
 
 /// The placeholder for a private value.
@@ -127,6 +128,10 @@ pub fn without_client_secrets(text: String) -> String {
 /// Calls `change` on each private value: those at the paths, their former values, and each
 /// [`CLIENT_SECRET`].
 fn visit_private(json: &mut Json<'_>, paths: &[Steps<'_>], change: &mut dyn FnMut(&mut Json<'_>)) {
+    let in_state = state::paths_in(json, paths);
+    let in_state = in_state.iter().map(Vec::as_slice);
+    let paths = &Vec::from_iter(paths.iter().copied().chain(in_state));
+
     each_document(json, paths, &mut |document, paths| {
         visit_with_former(document, paths, |value| change(value));
         walk(document, &mut |name, value| {
