@@ -43,13 +43,17 @@ impl UsedTypes {
     /// Returns whether an event of this type would run something that an import leaves out, such as
     /// a ledger or a handler.
     pub(crate) fn is_used_beyond_rows(&self, event_type: &str) -> bool {
-        if !self.is_subscribed(event_type) {
-            return false;
-        }
-        if self.source.reads_customer_after(event_type) {
-            return true;
-        }
+        self.is_subscribed(event_type)
+            && (self.source.reads_customer_after(event_type) || self.runs_for_each(event_type))
+    }
 
+    /// Returns whether an event of this type only causes a read and writes rows.
+    /// It then does no harm that another endpoint has handled the event too.
+    pub(crate) fn only_causes_read(&self, event_type: &str) -> bool {
+        self.source.reads_customer_after(event_type) && !self.runs_for_each(event_type)
+    }
+
+    fn runs_for_each(&self, event_type: &str) -> bool {
         let is_forwarded = self
             .source
             .forward()

@@ -2,7 +2,8 @@
 //!
 //! A log has the events of the whole account. A shop may move to Sekali one type at a time, while
 //! its old endpoint handles the rest. So an event is only known to be lost if `reconcile.types`
-//! names its type, or if a webhook of that type had arrived by then.
+//! names its type, or if a webhook of that type had arrived by then. An event that only makes
+//! Sekali read its customer is filled in any case.
 //!
 //! Example: Sekali gets `customer.*` from Monday on, and `invoice.paid` from Wednesday on.
 //!
@@ -111,7 +112,9 @@ impl EndpointTypes {
         // A type's first webhook may be a retry from the old endpoint's days.
         // That does not clear what was in doubt before it came.
         let was_in_doubt = self.earlier.shared_until.get(event_type) >= Some(&at_ms);
-        (!had_arrived || was_in_doubt) && !matches_any(&self.named, event_type)
+        let may_be_filled =
+            matches_any(&self.named, event_type) || self.used.only_causes_read(event_type);
+        (!had_arrived || was_in_doubt) && !may_be_filled
     }
 
     /// Returns whether an operator has said that another endpoint handled this type at a time.
