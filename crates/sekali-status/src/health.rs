@@ -6,9 +6,9 @@
 //! answer.
 //!
 //! `kinds` declares the problems. Each of `receiver`, `sources`, `tenants`, `handlers`, `queues`,
-//! `ignored`, `order`, `provider`, `missing` and `incidents` has a detector for some of them, in
-//! two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
-//! those facts to problems and notes.
+//! `ignored`, `order`, `provider`, `customers`, `missing` and `incidents` has a detector for some
+//! of them, in two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure
+//! function from those facts to problems and notes.
 //!
 //! # Add a problem
 //!
@@ -62,6 +62,7 @@ use crate::nodes::NodeReport;
 mod cause;
 mod certificate;
 mod clock;
+mod customers;
 mod facts;
 mod handlers;
 mod ignored;
@@ -223,6 +224,7 @@ struct DetectorFacts<'a> {
     ignored: Vec<ignored::EventFacts>,
     lost_order: Vec<LostOrder>,
     providers: Vec<provider::ProviderFacts<'a>>,
+    customers: Vec<customers::WaitingCustomers>,
     lost_events: Vec<missing::LostEventFacts<'a>>,
     incidents: Vec<incidents::IncidentFacts>,
 }
@@ -241,6 +243,7 @@ impl<'a> DetectorFacts<'a> {
             ignored: ignored::read(store, facts, settings).await?,
             lost_order: order::read(store, settings).await,
             providers: provider::read(store, settings).await?,
+            customers: customers::read(store, settings).await?,
             lost_events: missing::read(store, facts, settings).await?,
             incidents: incidents::read(store, facts, settings).await?,
         })
@@ -261,6 +264,7 @@ impl<'a> DetectorFacts<'a> {
             ignored::detect(&self.ignored),
             order::detect(facts, &self.lost_order),
             provider::detect(facts, &self.providers),
+            customers::detect(facts, &self.customers, settings),
             missing::detect(&self.lost_events),
             incidents::detect(facts, &self.incidents, settings),
         ];

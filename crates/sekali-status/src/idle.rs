@@ -109,7 +109,7 @@ struct Indicators(Vec<IndicatorRow>);
 type IndicatorRow = (i64, Option<i64>, [Option<String>; 3]);
 
 /// The queries that select a number, each as its `select` and its `from`.
-const NUMBER_QUERIES: [(&str, &str); 10] = [
+const NUMBER_QUERIES: [(&str, &str); 11] = [
     // Every request, event and attempt.
     ("max(id)", "webhook_deliveries"),
     ("max(seq)", "webhook_inbox"),
@@ -122,6 +122,7 @@ const NUMBER_QUERIES: [(&str, &str); 10] = [
     ("max(updated_at)", "webhook_applications"),
     ("max(updated_at)", "webhook_incidents"),
     ("last_id", "webhook_cursors where name = '{fields}'"),
+    ("count(problem)", "webhook_customer_reads"),
     // An object counts as unhandled only once its webhook has had time to arrive.
     ("count(*)", "webhook_unhandled where found_at <= ({now})"),
 ];

@@ -21,6 +21,8 @@ use crate::input::read;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
+mod state;
+
 const HEAD: [&str; 7] = [
     "Result",
     "Event",
@@ -47,6 +49,7 @@ async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visi
     Ok(html! {
         h1 { "Customer " (name(&timeline.customer_id)) " " span.about { (owner(&timeline)) } }
         (waiting_notices(&timeline))
+        @if let Some(newest) = &timeline.state { (state::render(newest)) }
         (events("Events, latest first", &timeline))
         (pager("events", query.before.map(|_| page(&timeline, &[])), timeline.next.map(|next| page(&timeline, &[("before", &next.to_string())]))))
         @if let Some(stop) = timeline.looked_back {

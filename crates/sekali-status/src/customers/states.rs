@@ -1,20 +1,25 @@
-//! Reads the states that `fetch_customers` has stored, and the customers whose read is overdue.
+//! Reads the states that `fetch_customers` has stored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::find_event;
 use sekali_model::event::{CUSTOMER_STATE, CustomerKey};
+use sekali_model::private::Private;
 use sekali_model::reason::Status;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::CustomerReader;
 
 /// How many events one transaction looks at while it lists customers.
 const PAGE_LEN: i64 = 5000;
 
 /// Why a state was read. A state's payload lists these under `causes`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateCause {
     /// The type of the event, or `refresh`.
     #[serde(rename = "type")]
@@ -54,25 +59,86 @@ pub struct StoredState {
 }
 
 /// What became of a state at one destination.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateAnswer {
     /// The destination's id.
     pub destination: String,
     /// The status of the message.
-    pub status: Option<Status>,
+    pub status: String,
     /// Which handlers ran, or why the message failed.
     pub message: Option<String>,
-    /// What the handlers say that they have changed.
+    /// What the handlers say that they have changed. Null if they did not say, and for a viewer.
     pub changes: Option<Vec<String>>,
 }
 
-impl StoredState {
-    /// Returns why the state was read.
-    pub fn causes(&self) -> Vec<StateCause> {
-        #[derive(Deserialize)]
-        struct WithCauses {
-            causes: Vec<StateCause>,
+/// A customer's newest state, as a user may see it.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NewestState {
+    /// The number of its event, whose body is the state.
+    pub seq: i64,
+    /// When it was read, in milliseconds UTC.
+    pub read_at: i64,
+    /// Why it was read.
+    pub causes: Vec<StateCause>,
+    /// The objects of each part, by the part's name.
+    pub parts: BTreeMap<String, Vec<StateObject>>,
+    /// What became of it at each destination.
+    pub answers: Vec<StateAnswer>,
+}
+
+/// The facts about one object of a state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StateObject {
+    /// The provider's id.
+    pub id: String,
+    /// Its status, in the provider's words.
+    pub status: Option<String>,
+}
+
+impl CustomerReader {
+    /// Reads a customer's newest state, without what the user may not see.
+    pub(super) async fn newest_state(
+        &self,
+        store: &Store,
+        customer: &CustomerKey,
+    ) -> Result<Option<NewestState>> {
+        let Some(stored) = store.read(ReadNewestState(customer.clone())).await? else {
+            return Ok(None);
+        };
+        let body = self.shown_body(&customer.source, &stored.body);
+        let members: BTreeMap<&str, &RawValue> = serde_json::from_slice(&body).unwrap_or_default();
+        let mut causes = Vec::new();
+        let mut parts = BTreeMap::new();
+        for (name, value) in members {
+            if name == "causes" {
+                causes = serde_json::from_str(value.get()).unwrap_or_default();
+            } else if let Ok(objects) = serde_json::from_str(value.get()) {
+                parts.insert(name.to_owned(), objects);
+            }
         }
-        serde_json::from_slice(&self.body).map_or_else(|_| Vec::new(), |own: WithCauses| own.causes)
+
+        // An error or a change may quote the state.
+        let private = Private::of(&stored.body, &self.audience.private);
+        let mut answers = stored.answers;
+        for answer in &mut answers {
+            if answer.status != Status::Processed.code() {
+                self.audience.redact_text(&mut answer.message, &private);
+            }
+            answer.changes.take_if(|_| !self.audience.sees_content);
+            for change in answer.changes.iter_mut().flatten() {
+                *change = private.left_out_of(change);
+            }
+        }
+        Ok(Some(NewestState {
+            seq: stored.seq,
+            read_at: stored.position_ns / 1_000_000,
+            causes,
+            parts,
+            answers,
+        }))
     }
 }
 

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};
 use super::index::NewestEvents;
+use super::states::NewestState;
 use super::{CustomerReader, customers_of};
 use crate::reports::{CountUnfetched, EventRow, ReadEvents};
 
@@ -39,6 +40,8 @@ pub struct Timeline {
     pub scope: String,
     /// The sender's id of the customer.
     pub customer_id: String,
+    /// The newest state that `fetch_customers` has read. Null if there is none, and in a search.
+    pub state: Option<NewestState>,
     /// The events, newest first.
     pub events: Vec<CustomerEvent>,
     /// The `before` of the next page. Null on the last page.
@@ -120,7 +123,14 @@ impl CustomerReader {
         let scanned = scan.run(store, budget, find).await?;
         found.extend(scanned.found);
 
-        let page = self.page(store, customer, indexed, found, PAGE_LEN).await?;
+        let mut page = self
+            .page(store, customer.clone(), indexed, found, PAGE_LEN)
+            .await?;
+        // Without events, the id may be a private value, which a state would confirm.
+        let source = self.sources.get(&customer.source);
+        if !page.events.is_empty() && source.is_some_and(|source| source.customer_reads.is_some()) {
+            page.state = self.newest_state(store, &customer).await?;
+        }
         let oldest = page.next.unwrap_or(0);
         Ok(Timeline {
             looked_back: scanned.looked_back.filter(|stop| stop.seq > oldest),
@@ -165,6 +175,7 @@ impl CustomerReader {
             scope: customer.scope,
             customer_id: customer.id,
             next: last.filter(|_| !events.is_empty()),
+            state: None,
             looked_back: None,
             found: shown.filter(|seq| found.contains(seq)).collect(),
             damaged: Vec::new(),

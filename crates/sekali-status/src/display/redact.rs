@@ -153,7 +153,7 @@ impl Audience {
             .unwrap_or_default()
     }
 
-    fn redact_text(&self, text: &mut Option<String>, private: &Private) {
+    pub(crate) fn redact_text(&self, text: &mut Option<String>, private: &Private) {
         if self.sees_content {
             *text = text.as_deref().map(|text| private.left_out_of(text));
         } else {

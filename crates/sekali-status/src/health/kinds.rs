@@ -466,6 +466,28 @@ problems! {
             a full event that you have not dealt with. It also lasts while five of them name \
             unknown ids, and none names a known id. Other unknown ids cause only a note.",
     }
+    CustomersBehind {
+        means: "A source with `fetch_customers` has customers whose state Sekali could not read \
+            after an event. Their plans and credits may be out of date.",
+        reported_after: "20 s; 30 s if the API answers with an old state",
+        subject: Source,
+        link: "/sources#source-{subject}",
+        remedy: "If the provider's API fails, wait, or correct `api.key` or `api.url`. Sekali \
+            tries again at least every minute. If only single customers cannot be read, it tries \
+            them every hour.\n\n\
+            If the API did not show an event's change, Sekali has sent the state that it got, and \
+            reads no further. Compare the customer at the provider, and run `sekali refresh \
+            SOURCE CUSTOMER --yes`.\n\n\
+            If the customers do not matter, as deleted test data does not, run `sekali sources \
+            dismiss SOURCE customers_behind`.",
+        rule: "A customer is behind from an event until a state shows it. That is a problem once \
+            a read has failed and the event is 20 seconds old, or once Sekali has given up after \
+            six states. It is also a problem if the event has waited for longer than \
+            `alerts.backlog`. It ends with the customer's next state.",
+        error_lists_items: true,
+        button: Some("Dismiss"),
+        dismissal: DismissalRule::Causes,
+    }
     WrongEnvironment {
         means: "A source has ignored live events because it had `environment = \"test\"`. Or a \
             live source has received only test events.",

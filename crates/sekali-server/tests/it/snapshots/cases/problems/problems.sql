@@ -100,6 +100,8 @@ insert into webhook_reconciliations (source, api_host, compared_at, problem, fin
 update webhook_reconciliations set log_start_at = 1767000000000 where source = 'stripe';
 insert into webhook_missing values ('stripe', '', 'evt_expired', 1764547200000, null, 0), ('stripe', '', 'evt_lost', 1767225600000, null, 0),
     ('stripe', '', 'evt_first_refund', 1767225600000, 'charge.refunded', 1);
+insert into webhook_customer_reads (id, source, scope, customer_id, asked_at, problem)
+    values (1, 'billing', '', 'cus_1', 1767225600000, 'the provider''s API does not show what the event invoice.paid has reported');
 insert into webhook_unhandled values ('stripe', '', 'invoice', 'in_1', 0, '[{"types": ["invoice.paid"], "digest": 0}]', 1767225600000, 0, null, null, 0);
 
 -- webhooks_not_arriving, nodes_disagree and wrong_units
