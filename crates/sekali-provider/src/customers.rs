@@ -42,7 +42,7 @@ pub use state::CustomerState;
 pub use store::Urgency;
 
 /// Reads the customers of one source.
-pub struct CustomerReader {
+pub struct CustomerFetcher {
     source: Arc<Source>,
     api: ProviderApi,
     reads: CustomerReads,
@@ -66,6 +66,9 @@ pub enum ReadError {
     /// This customer cannot be read, although others may be.
     #[error("{0}")]
     Unreadable(String),
+    /// The state lacks a change that an event has reported. That event's own read goes on.
+    #[error("the provider's API does not show the customer's last event yet; Sekali reads again")]
+    Behind,
     /// The provider's API fails.
     #[error("{0}")]
     Api(String),
@@ -86,7 +89,7 @@ impl From<Error> for ReadError {
     }
 }
 
-impl CustomerReader {
+impl CustomerFetcher {
     /// Creates the reader, or returns `None` if the source does not have `fetch_customers`.
     pub fn new(source: Arc<Source>, api: ProviderApi) -> Option<Self> {
         let objects = &source.objects;

@@ -10,7 +10,7 @@ use sekali_db::error::{Error, Result};
 use sekali_engine::apply::side_paths::fetcher::{Fetcher, Fetchers};
 use sekali_engine::engine::EngineOptions;
 use sekali_provider::api::{ObjectSample, ProviderApi, ReadSecret};
-use sekali_provider::customers::CustomerReader;
+use sekali_provider::customers::CustomerFetcher;
 use sekali_provider::endpoint::EndpointCheck;
 use sekali_provider::fetch::NoticeFetcher;
 use sekali_provider::import::Importer;
@@ -130,11 +130,11 @@ impl ProviderSource<'_> {
     }
 
     /// Builds the reader of customers, if the source has `fetch_customers`.
-    pub fn customer_reader(&self) -> Result<Option<CustomerReader>> {
+    pub fn customer_fetcher(&self) -> Result<Option<CustomerFetcher>> {
         if !self.settings.fetches_customers() {
             return Ok(None);
         }
-        Ok(CustomerReader::new(self.source.clone(), self.api()?))
+        Ok(CustomerFetcher::new(self.source.clone(), self.api()?))
     }
 
     /// Returns when Sekali took over the source, if the settings say so.

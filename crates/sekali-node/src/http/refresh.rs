@@ -18,7 +18,7 @@ use sekali_db::Store;
 use sekali_engine::apply::side_paths::customers::ReaderSignals;
 use sekali_engine::engine::Engine;
 use sekali_model::event::CUSTOMER_STATE;
-use sekali_provider::customers::{CustomerReader, ReadError, Urgency};
+use sekali_provider::customers::{CustomerFetcher, ReadError, Urgency};
 use sekali_sources::outbox::{Destination, Handlers};
 use sekali_sources::{Sources, is_usable_id};
 use serde::Deserialize;
@@ -37,7 +37,7 @@ const MAX_CALLERS: usize = 16;
 
 /// The route of one source.
 struct RefreshRoute {
-    reader: Arc<CustomerReader>,
+    reader: Arc<CustomerFetcher>,
     /// The applications that get the source's states.
     applications: Vec<(Destination, Handlers)>,
     callers: Semaphore,
@@ -62,7 +62,7 @@ struct RefreshFailure(StatusCode, String);
 /// Returns a route for each source that reads its customers.
 pub(crate) fn routes(
     engine: &Engine,
-    readers: &[Arc<CustomerReader>],
+    readers: &[Arc<CustomerFetcher>],
     destinations: &[Destination],
 ) -> Router {
     let mut router = Router::new();
@@ -206,7 +206,9 @@ impl From<ReadError> for RefreshFailure {
             ReadError::Erased => StatusCode::GONE,
             ReadError::Busy => StatusCode::TOO_MANY_REQUESTS,
             ReadError::Unknown => StatusCode::NOT_FOUND,
-            ReadError::Unreadable(_) | ReadError::Api(_) => StatusCode::BAD_GATEWAY,
+            ReadError::Unreadable(_) | ReadError::Behind | ReadError::Api(_) => {
+                StatusCode::BAD_GATEWAY
+            }
             ReadError::TooSlow => StatusCode::GATEWAY_TIMEOUT,
             ReadError::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
         };

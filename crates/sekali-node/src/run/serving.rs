@@ -17,7 +17,7 @@ use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
-use sekali_provider::customers::CustomerReader;
+use sekali_provider::customers::CustomerFetcher;
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretsQuery, Sources};
@@ -144,7 +144,7 @@ impl RunningServices {
         }
         let mut readers = Vec::new();
         for provider in config.providers(&sources) {
-            readers.extend(provider.customer_reader()?.map(Arc::new));
+            readers.extend(provider.customer_fetcher()?.map(Arc::new));
         }
         let mut warnings = config.enforce(&sources)?;
         if let Some(max_packet) = process.store.max_packet() {
@@ -210,7 +210,7 @@ impl RunningServices {
                     process.store.clone(),
                     engine.reader_signals(),
                 );
-                let run = |(reader, store, signals)| CustomerReader::run(reader, store, signals);
+                let run = |(reader, store, signals)| CustomerFetcher::run(reader, store, signals);
                 process
                     .store
                     .supervisor()

@@ -18,7 +18,7 @@ use super::store::{
     AskedRead, BeginRead, BegunRead, EndRead, IsFollowed, LEASE, NameCustomer, ReadNextDue,
     ReadStart, RenewLease, UnansweredRead, Urgency,
 };
-use super::{CustomerReader, ReadError};
+use super::{CustomerFetcher, ReadError};
 use crate::api::envelope::to_store;
 
 /// How many customers a node reads at the same time.
@@ -45,7 +45,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE_IN_OUTAGE: Duration = Duration::from_mins(1);
 const MAX_PAUSE_IF_UNREADABLE: Duration = Duration::from_hours(1);
 
-impl CustomerReader {
+impl CustomerFetcher {
     /// Reads the customers that are due, beside other nodes. Never returns.
     /// If it is dropped, the running reads are made again after their lease.
     pub async fn run(self: Arc<Self>, store: Store, signals: ReaderSignals) {

@@ -21,7 +21,7 @@ use super::compare::{Showing, compare_all};
 use super::due::READ_TIMEOUT;
 use super::state::CustomerState;
 use super::store::{BeginRead, BegunRead, EndRead, ReadStart, Urgency};
-use super::{CustomerReader, ReadError};
+use super::{CustomerFetcher, ReadError};
 use crate::api::envelope::to_store;
 use crate::api::item::ResponseItem;
 use crate::api::pages::Pager;
@@ -34,7 +34,7 @@ pub struct FreshState {
     answered: Vec<i64>,
 }
 
-impl CustomerReader {
+impl CustomerFetcher {
     /// Reads a customer from the provider, and stores no state.
     /// Without a `time_limit`, it waits for the rate limit however long that takes.
     pub async fn read_now(
@@ -51,7 +51,8 @@ impl CustomerReader {
             time_limit.map_or_else(|| Instant::now() + READ_TIMEOUT, |limit| began + limit);
         let parts = self.read_parts(store, customer, deadline).await?;
 
-        // An event whose change the state lacks keeps its own read.
+        // As in `due`, a state that is surely behind could cancel a paying customer.
+        // An event whose change is only in doubt keeps its own read.
         let showing = compare_all(&self.reads, &parts, &read.asked, read.position_ns);
         let mut causes = vec![StateCause::refresh()];
         let mut answered = Vec::new();
@@ -59,6 +60,8 @@ impl CustomerReader {
             if showing == Showing::Shown || asked.is_given_up {
                 answered.push(asked.id);
                 causes.extend(asked.cause);
+            } else if showing == Showing::Lacking {
+                return Err(ReadError::Behind);
             }
         }
         let state = self.new_state(customer, read.position_ns, &causes, &parts)?;

@@ -16,21 +16,21 @@ use tokio::time::{Instant, timeout_at};
 
 use super::state::{Objects, StateParts};
 use super::store::PayForRequests;
-use super::{CustomerReader, ReadError};
+use super::{CustomerFetcher, ReadError};
 use crate::api::client::Client;
 use crate::api::item::ResponseItem;
 use crate::api::pages::{whole_list, with_whole_lists};
 
 /// The requests of one read.
 pub(super) struct Requests<'r> {
-    reader: &'r CustomerReader,
+    reader: &'r CustomerFetcher,
     store: &'r Store,
     tenant: &'r str,
     deadline: Instant,
     count: AtomicU64,
 }
 
-impl CustomerReader {
+impl CustomerFetcher {
     /// Returns how many requests a read makes at least.
     pub(super) fn least_requests(&self) -> u32 {
         let lists = self.reads.parts.iter().filter(|part| part.parent.is_none());
@@ -91,7 +91,7 @@ impl Requests<'_> {
     }
 
     async fn parts(&self, id: &str) -> Result<StateParts, ReadError> {
-        let CustomerReader { reads, source, .. } = self.reader;
+        let CustomerFetcher { reads, source, .. } = self.reader;
         let owner = with_id(id);
         let roots = reads.parts.iter().filter(|part| part.parent.is_none());
         let lists = join_all(roots.map(|part| self.with_children(part, &owner)));
@@ -163,7 +163,7 @@ impl Requests<'_> {
 
     /// Reads one object.
     async fn object(&self, call: &Call, id: &str) -> Result<Box<RawValue>, ReadError> {
-        let CustomerReader { api, source, .. } = self.reader;
+        let CustomerFetcher { api, source, .. } = self.reader;
         let mut client = self.client();
         let request = api.request(call, ResponseItem(&with_id(id)))?;
         let response = client.call(&request).await?;
@@ -187,7 +187,7 @@ impl Requests<'_> {
     /// Reads the object that names the customer of an event's object.
     /// Returns `None` if it has no customer.
     pub(super) async fn owner_of(&self, linked_id: &str) -> Result<Option<String>, ReadError> {
-        let CustomerReader { reads, source, .. } = self.reader;
+        let CustomerFetcher { reads, source, .. } = self.reader;
         let link = reads.link.as_ref();
         let Some(call) = link.and_then(|link| source.objects.object(&link.object)?.one.as_ref())
         else {

@@ -21,7 +21,7 @@ use sekali_status::customers::states::StateCause;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{CustomerReader, ReadError};
+use super::{CustomerFetcher, ReadError};
 use crate::api::item::ResponseItem;
 
 /// The largest state. Ten years of monthly invoices make less than 1 MB. A state is never cut,
@@ -67,7 +67,7 @@ enum PayloadMember<'s> {
     List(&'s Objects),
 }
 
-impl CustomerReader {
+impl CustomerFetcher {
     /// Creates the state that a read has found. Fails if no handler may get it.
     pub(super) fn new_state(
         &self,

@@ -22,7 +22,7 @@ use sekali_model::event::{CustomerKey, Delivery};
 use sekali_sources::{ExpectedChange, ObjectOwner};
 use sekali_status::customers::states::StateCause;
 
-use super::CustomerReader;
+use super::CustomerFetcher;
 use crate::api::state::lock_row;
 
 const STEP: &str = "record the read of a customer";
@@ -52,7 +52,7 @@ pub(super) struct RequestCost {
     ms: i64,
 }
 
-impl CustomerReader {
+impl CustomerFetcher {
     /// Returns the cost of requests. A fifth of the limit is left to reconciling and imports.
     pub(super) fn cost_of(&self, requests: u32) -> RequestCost {
         RequestCost {

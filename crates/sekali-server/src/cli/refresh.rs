@@ -15,7 +15,7 @@ use sekali_model::text::counted;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_provider::customers::{CustomerReader, FreshState, ReadError, Urgency};
+use sekali_provider::customers::{CustomerFetcher, FreshState, ReadError, Urgency};
 use sekali_sources::app::{AppAnswer, LibraryAction};
 use sekali_sources::outbox::{Destination, Handlers};
 use sekali_sources::{Sources, is_usable_id};
@@ -89,7 +89,7 @@ struct RefreshedCustomer {
 /// One run of the command.
 struct RefreshRun<'r> {
     args: &'r RefreshArgs,
-    reader: CustomerReader,
+    reader: CustomerFetcher,
     applications: Vec<(Destination, Handlers)>,
     sources: Sources,
     store: Store,
@@ -99,7 +99,9 @@ impl RefreshArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_for_source(Some(&self.source))?;
         let sources = config.sources()?;
-        let reader = config.provider(&sources, &self.source)?.customer_reader()?;
+        let reader = config
+            .provider(&sources, &self.source)?
+            .customer_fetcher()?;
         let reader = reader.with_context(|| {
             let id = &self.source;
             format!("source {id} does not read its customers; set fetch_customers = true")
@@ -166,7 +168,7 @@ impl RefreshArgs {
 fn applications_of(
     config: &Config,
     sources: &Sources,
-    reader: &CustomerReader,
+    reader: &CustomerFetcher,
 ) -> anyhow::Result<Vec<(Destination, Handlers)>> {
     let source = reader.source();
     let mut applications = Vec::new();
@@ -259,7 +261,10 @@ impl RefreshRun<'_> {
             Ok(fresh) => self.call_applications(&fresh, &mut refreshed).await,
             Err(ReadError::Erased) if self.args.all => {}
             Err(error) => {
-                let is_own = matches!(error, ReadError::Unknown | ReadError::Unreadable(_));
+                let is_own = matches!(
+                    error,
+                    ReadError::Unknown | ReadError::Unreadable(_) | ReadError::Behind
+                );
                 refreshed.fail(error.to_string(), !is_own);
             }
         }
