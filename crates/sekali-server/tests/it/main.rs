@@ -65,6 +65,7 @@ mod setups;
 mod shutdown;
 mod signatures;
 mod snapshots;
+mod states;
 mod storm;
 mod support;
 mod switch;

@@ -25,7 +25,7 @@ mod stores;
 mod terminal;
 mod tls;
 
-pub(crate) use application::Application;
+pub(crate) use application::{Application, Asked};
 pub(crate) use config::{
     ORDERS, ORDERS_SECRET, RESEARCH, RESEARCH_SECRET, SCHEMA, order, orders_with,
 };

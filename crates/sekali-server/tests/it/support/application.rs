@@ -6,7 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A recorded request: its headers, plus entries for the body and the `answered` status.
+/// A recorded request: its headers, plus entries for its first `line`, the `body` and the
+/// `answered` status.
 pub(crate) type Asked = BTreeMap<String, String>;
 
 type Answer = dyn Fn(&Asked) -> (u16, String) + Send + Sync;
@@ -117,14 +118,18 @@ fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer, heade
 /// Parses the first request, and returns it with its length. Returns `None` if it is incomplete.
 fn first_request(read: &[u8]) -> Option<(Asked, usize)> {
     let head_len = read.windows(4).position(|end| end == b"\r\n\r\n")?;
-    let mut request: Asked = String::from_utf8_lossy(&read[..head_len])
+    let head = String::from_utf8_lossy(&read[..head_len]);
+    let mut request: Asked = head
         .lines()
         .filter_map(|line| line.split_once(": "))
         .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
         .collect();
 
     let body_start = head_len + 4;
-    let body_len: usize = request["content-length"].parse().unwrap();
+    let body_len = request
+        .get("content-length")
+        .map_or(0, |len| len.parse().unwrap());
+    request.insert("line".into(), head.lines().next()?.to_owned());
     let body = read.get(body_start..body_start + body_len)?;
     request.insert("body".into(), String::from_utf8_lossy(body).into_owned());
     Some((request, body_start + body_len))
