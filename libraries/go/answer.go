@@ -27,6 +27,10 @@ type Outcome struct {
 
 	// Duplicate is true if the event had been handled before.
 	Duplicate bool `json:"duplicate,omitempty"`
+
+	// Changes has what the handlers have passed to [Event.ReportChanges]. It is nil if none has
+	// called that.
+	Changes []string `json:"-"`
 }
 
 type result string
@@ -45,10 +49,11 @@ type answer struct {
 	Key      string `json:"key,omitempty"`
 	Result   result `json:"result"`
 	Outcome
-	Error    *problem `json:"error,omitempty"`
-	Sources  []string `json:"sources,omitempty"`
-	Types    []string `json:"types,omitempty"`
-	Withheld []string `json:"withheld,omitempty"`
+	Response json.RawMessage `json:"response,omitempty"`
+	Error    *problem        `json:"error,omitempty"`
+	Sources  []string        `json:"sources,omitempty"`
+	Types    []string        `json:"types,omitempty"`
+	Withheld []string        `json:"withheld,omitempty"`
 
 	// An empty list differs from none in these two.
 	Pending  *[]string  `json:"pending,omitempty"`
@@ -96,6 +101,7 @@ func (r *run) answer(err error) answer {
 		return reply
 	}
 
+	reply.Response = writeChanges(r.outcome.Changes)
 	reply.Sources, reply.Types = r.hints()
 	switch r.head.Action {
 	case actionInspect, actionOnly:

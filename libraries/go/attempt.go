@@ -14,6 +14,9 @@ type attempt struct {
 	store *store
 	funcs map[string]Func
 	calls int // how many calls of tasks the handlers have scheduled
+
+	// changes is nil until a handler has called [Event.ReportChanges].
+	changes []string
 }
 
 // receipt is the stored form of an outcome. Every library reads it, so it gets no further field.
@@ -173,11 +176,12 @@ func (a *attempt) runHandlers(ctx context.Context, wasForwarded bool) (Outcome, 
 			outcome.Late = append(outcome.Late, h.Name)
 			continue
 		}
-		if err := a.call(h.Name, func() error { return a.runHandler(ctx, h.Name) }); err != nil {
+		if err := a.call(h.Name, func() error { return a.runHandler(ctx, h) }); err != nil {
 			return Outcome{}, err
 		}
 		outcome.Ran = append(outcome.Ran, h.Name)
 	}
+	outcome.Changes = cutChanges(a.changes)
 	return outcome, nil
 }
 
@@ -212,15 +216,15 @@ func (a *attempt) advancePositions(ctx context.Context) (map[string]bool, error)
 	return isNewest, nil
 }
 
-func (a *attempt) runHandler(ctx context.Context, name string) (err error) {
+func (a *attempt) runHandler(ctx context.Context, h *registration) (err error) {
 	event := a.event
-	event.scope = &scope{attempt: a, handler: name, counts: map[string]int{}}
+	event.scope = &scope{attempt: a, handler: h.Name, isLatest: h.kind == kindLatest, counts: map[string]int{}}
 	defer func() {
 		if failure := event.scope.close(); err == nil {
 			err = failure
 		}
 	}()
-	return a.funcs[name](ctx, a.store.tx, event)
+	return a.funcs[h.Name](context.WithValue(ctx, scopeKey{}, event.scope), a.store.tx, event)
 }
 
 // closeReceipt stores the outcome, which also proves that the transaction is still alive. If a
@@ -229,7 +233,7 @@ func (a *attempt) closeReceipt(ctx context.Context, key string, outcome Outcome)
 	const problem = "the transaction ended before the commit. " +
 		"A handler may have ignored a database error, left rows open, or called Commit or Rollback"
 
-	isStored, err := a.store.closeReceipt(ctx, key, receipt{}.with(outcome))
+	isStored, err := a.store.closeReceipt(ctx, key, receipt{Response: writeChanges(outcome.Changes)}.with(outcome))
 	switch {
 	case isStored:
 		return nil

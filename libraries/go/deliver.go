@@ -2,6 +2,7 @@ package sekali
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"encoding/json"
 	"fmt"
@@ -16,10 +17,12 @@ type TestEvent struct {
 	// Payload is the raw body if it is a string or a []byte. Any other value is written as JSON.
 	Payload any
 
-	// ID is by default the same for events with the same Type and Payload.
+	// ID is by default the same for events with the same Type and Payload. Each
+	// "sekali.customer" has a new one.
 	ID string
 
-	// Entity is by default "entity", so all events are about the same one.
+	// Entity is by default "entity", so all events are about the same one. A "sekali.customer"
+	// is about its customer.
 	Entity string
 
 	// Version and Time order the events. By default, each is newer than the one before.
@@ -49,6 +52,11 @@ func (r *Receiver) Deliver(ctx context.Context, event TestEvent) (Outcome, error
 	if err != nil {
 		return Outcome{}, fmt.Errorf("sekali: the Payload is not JSON: %w", err)
 	}
+	if event.Type == stateType {
+		if err := event.setDefaultsOfState(body); err != nil {
+			return Outcome{}, fmt.Errorf("sekali: the Payload is not a state: %w", err)
+		}
+	}
 	run := r.newRun(event.head(body, time.Now().UTC()), body)
 	run.testTx = event.Tx
 	err = run.finish(ctx)
@@ -68,6 +76,23 @@ func (e TestEvent) body() ([]byte, error) {
 		return payload, nil
 	}
 	return json.Marshal(e.Payload)
+}
+
+func (e *TestEvent) setDefaultsOfState(body []byte) error {
+	var state struct{ Customer struct{ ID string } }
+	if err := json.Unmarshal(body, &state); err != nil {
+		return err
+	}
+	if e.Entity == "" {
+		e.Entity = state.Customer.ID
+	}
+	if e.ID != "" {
+		return nil
+	}
+	random := make([]byte, 12)
+	_, err := rand.Read(random)
+	e.ID = fmt.Sprintf("state_%x", random)
+	return err
 }
 
 // head returns what Sekali would say about the event.

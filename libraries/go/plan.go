@@ -156,7 +156,7 @@ func (p *plan) repeat(key, stored string) (Outcome, error) {
 		return Outcome{}, err
 	}
 
-	outcome := Outcome{Ran: earlier.Ran, Late: earlier.Late, Duplicate: true}
+	outcome := Outcome{Ran: earlier.Ran, Late: earlier.Late, Duplicate: true, Changes: readChanges(earlier.Response)}
 	for _, h := range p.inside {
 		if !earlier.isMark() && !earlier.names(h.Name) {
 			outcome.Missed = append(outcome.Missed, h.Name)

@@ -111,10 +111,14 @@ func isSigned(secret, seconds string, body []byte, mac string) bool {
 	if strings.TrimSpace(secret) == "" {
 		return false
 	}
-	expected := hmac.New(sha256.New, []byte(secret))
-	expected.Write([]byte("sekali-app-v1\n" + seconds + "\n"))
-	expected.Write(body)
-	return hmac.Equal([]byte(hex.EncodeToString(expected.Sum(nil))), []byte(mac))
+	return hmac.Equal([]byte(macOf(secret, "sekali-app-v1", seconds, body)), []byte(mac))
+}
+
+func macOf(secret, prefix, seconds string, body []byte) string {
+	mac := hmac.New(sha256.New, []byte(secret))
+	mac.Write([]byte(prefix + "\n" + seconds + "\n"))
+	mac.Write(body)
+	return hex.EncodeToString(mac.Sum(nil))
 }
 
 func (h *head) check(destination string) error {
@@ -126,7 +130,7 @@ func (h *head) check(destination string) error {
 		return errors.New("it has a newer form; upgrade the module sekali")
 	case destination != "" && destination != h.Destination:
 		return fmt.Errorf("it is for the destination %s, not for %s", h.Destination, destination)
-	case h.WantsResponse:
+	case h.WantsResponse && !h.isState():
 		return errors.New(`the library for Go cannot answer a provider; use a destination with kind = "app"`)
 	}
 	return nil

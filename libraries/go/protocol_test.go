@@ -26,6 +26,11 @@ type vectors struct {
 		}
 	}
 	Positions []struct{ Group, By, ID string }
+	Refresh   struct {
+		Now       int64
+		Body      []byte
+		Signature string
+	}
 }
 
 func TestVectors(t *testing.T) {
@@ -35,6 +40,10 @@ func TestVectors(t *testing.T) {
 		t.Fatalf("could not read the vectors: %v", err)
 	}
 	config := &Config{Secret: "fake-newer-secret", OldSecret: all.Secret, Destination: all.Destination}
+
+	if got := signRefresh(all.Secret, all.Refresh.Body, time.Unix(all.Refresh.Now, 0)); got != all.Refresh.Signature {
+		t.Errorf("refresh: got the signature %s", got)
+	}
 
 	for i, vector := range all.Requests {
 		h, body, err := verify(config, vector.Signature, vector.Body, time.Unix(vector.Now, 0))

@@ -22,6 +22,9 @@ type Config struct {
 	// OldSecret is accepted too, while the secret is being rotated.
 	OldSecret string
 
+	// URL is the address of Sekali's public listener, which only [Receiver.Refresh] needs.
+	URL string
+
 	// Handlers that match one event share its transaction, and run in this order.
 	Handlers []Handler
 

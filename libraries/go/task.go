@@ -103,8 +103,9 @@ type storedCall struct {
 
 // scope is one run of one Each or Latest handler, which may have started goroutines.
 type scope struct {
-	attempt *attempt
-	handler string
+	attempt  *attempt
+	handler  string
+	isLatest bool
 
 	mutex    sync.Mutex
 	counts   map[string]int // the calls so far, by task
@@ -147,6 +148,12 @@ func (s *scope) addCall(ctx context.Context, task string, encode func() ([]byte,
 	s.counts[task]++
 	a.calls++
 	return a.store.addCall(ctx, callPrefix(a.baseKey())+suffix, call)
+}
+
+func (s *scope) isOpen() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return !s.isClosed
 }
 
 // close returns the error of the first call that could not be stored. That fails the event even if

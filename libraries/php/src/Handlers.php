@@ -11,6 +11,7 @@ use Psr\Http\Message\ResponseInterface;
 use Psr\Http\Message\ServerRequestInterface;
 use Sekali\App\Internal\Callbacks;
 use Sekali\App\Internal\Calls;
+use Sekali\App\Internal\Changes;
 use Sekali\App\Internal\Handler;
 use Sekali\App\Internal\Head;
 use Sekali\App\Internal\Leftovers;
@@ -18,6 +19,7 @@ use Sekali\App\Internal\PartlyCommitted;
 use Sekali\App\Internal\Positions;
 use Sekali\App\Internal\Protocol;
 use Sekali\App\Internal\Receipts;
+use Sekali\App\Internal\Refresh;
 use Sekali\App\Internal\Refused;
 use Sekali\App\Internal\Run;
 use Sekali\App\Internal\Scope;
@@ -52,6 +54,7 @@ final class Handlers
      * @param ?string $onceTable a table in whose column `idempotency_key` an earlier handler stored a forward's keys
      * @param ?bool $strict by default, a handler's write to another of Laravel's connections is refused. False
      *     allows it. With true, handlers also refuse to run while the hooks that see such writes do not work
+     * @param string|false|null $url the address of Sekali's public listener, which only `refresh` needs
      */
     public function __construct(
         string|array|false|null $secret,
@@ -59,6 +62,7 @@ final class Handlers
         ?string $destination = null,
         ?string $onceTable = null,
         ?bool $strict = null,
+        private readonly string|false|null $url = null,
     ) {
         $secrets = is_array($secret) ? array_map(strval(...), $secret) : [(string) $secret];
         if ($secrets === [] || in_array('', array_map(trim(...), $secrets), true)) {
@@ -218,6 +222,37 @@ final class Handlers
         return [200, $write(['key' => $run->event->key] + $answer + $run->report->lists)];
     }
 
+    /**
+     * Runs the handlers of `sekali.customer` now, with the customer's present state, and returns
+     * their changes.
+     *
+     * @param int|float $timeout the seconds for which it waits for Sekali
+     * @return list<string>
+     * @throws RefreshError for every failure
+     */
+    public function refresh(
+        string $source,
+        string $customer,
+        ?string $tenant = null,
+        int|float $timeout = Refresh::DEFAULT_SECONDS,
+    ): array {
+        $run = null;
+        try {
+            $refresh = new Refresh((string) $this->url, $source, $customer, $tenant, (float) $timeout);
+            $refresh->checkCaller($this->ofSource($source), $this->database);
+            [$head, $body] = $refresh->fetch($this->protocol);
+            $run = $this->start($head, $body, new Store($this->database, false));
+            return Changes::read($run->finish()->response) ?? [];
+        } catch (Throwable $error) {
+            $problem = $error->getMessage();
+            if ($run !== null) {
+                $culprit = $run->report->running ?? 'the transaction';
+                $problem = "$culprit threw " . $error::class . ": $problem. Sekali sends the state again";
+            }
+            throw new RefreshError("could not refresh $customer of $source: $problem", 0, $error);
+        }
+    }
+
     /** Creates the library's tables if they are missing. */
     public function migrate(): void
     {
@@ -281,7 +316,7 @@ final class Handlers
     private function finish(Run $run, ?callable $log): array
     {
         try {
-            $answer = ['result' => 'done'] + get_object_vars($run->finish());
+            $answer = ['result' => 'done'] + array_diff_key(get_object_vars($run->finish()), ['changes' => null]);
         } catch (Throwable $error) {
             $isOfEvent = $run->report->running !== null || $run->report->hasReachedTables;
             $failure = $isOfEvent || $error instanceof PartlyCommitted ? 'failed' : 'unavailable';

@@ -20,4 +20,6 @@ final class Outcome
     public bool $duplicate = false;
     /** @var array{status: int, content_type: string, body: string}|null The body is in base64. */
     public ?array $response = null;
+    /** @var ?list<string> What the handlers of a customer's state have returned, if any has returned strings. */
+    public ?array $changes = null;
 }

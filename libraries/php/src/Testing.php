@@ -7,6 +7,7 @@ namespace Sekali\App;
 use DateTimeImmutable;
 use DateTimeInterface;
 use DateTimeZone;
+use Sekali\App\Internal\Changes;
 use Sekali\App\Internal\Head;
 
 /** Delivers an event to the handlers without a server. */
@@ -18,7 +19,8 @@ final class Testing
      *
      * By default, events with the same type and payload have the same id, all events are about one
      * entity, and each is newer than the one before. With `forward`, a handler's return value
-     * becomes the outcome's `response`. `waited` is in seconds.
+     * becomes the outcome's `response`. `waited` is in seconds. Each `sekali.customer` has a new id,
+     * and is about its customer.
      *
      * @param array<mixed>|string $payload a string is the raw body
      * @param array{
@@ -34,6 +36,7 @@ final class Testing
         array $options = [],
     ): Outcome {
         $body = is_string($payload) ? $payload : json_encode($payload, JSON_THROW_ON_ERROR);
+        $options += $type === Head::STATE_TYPE ? self::defaultsOfState($body) : [];
         $id = $options['id'] ?? substr(hash('sha256', "$type\n$body"), 0, 24);
         [$tenant, $entity] = [$options['tenant'] ?? '', $options['entity'] ?? 'entity'];
         $write = static fn (DateTimeInterface $time): string => DateTimeImmutable::createFromInterface($time)
@@ -66,10 +69,19 @@ final class Testing
             ],
         ]);
         $outcome = $handlers->test($head, $body);
+        $outcome->changes = $head->isState() ? Changes::read($outcome->response) : null;
         if ($outcome->duplicate) {
             // A receipt from an earlier test must not look like a run.
             [$outcome->ran, $outcome->late] = [[], []];
         }
         return $outcome;
+    }
+
+    /** @return array{id: string, entity: string} */
+    private static function defaultsOfState(string $body): array
+    {
+        /** @var array{customer: array{id: string}} $state */
+        $state = json_decode($body, true, 512, JSON_THROW_ON_ERROR);
+        return ['id' => 'state_' . bin2hex(random_bytes(12)), 'entity' => $state['customer']['id']];
     }
 }

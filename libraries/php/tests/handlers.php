@@ -7,6 +7,7 @@ declare(strict_types=1);
 use Sekali\App\Event;
 use Sekali\App\Handlers;
 use Sekali\App\Internal\Protocol;
+use Sekali\App\Internal\Refresh;
 use Sekali\App\Response;
 use Sekali\App\Testing;
 use Sekali\App\Wait;
@@ -45,6 +46,8 @@ foreach ($vectors['requests'] as $vector) {
 foreach ($vectors['positions'] as $vector) {
     $same($vector['id'], $read($vectors['requests'][0])[0]->positionKey($vector['group'], $vector['by']));
 }
+['body' => $body, 'now' => $now, 'signature' => $signature] = $vectors['refresh'];
+$same($signature, Refresh::sign($vectors['secret'], base64_decode($body), $now));
 
 // An empty secret is refused.
 foreach (['', ' ', false, null, [], ['fake', '']] as $secret) {
@@ -128,3 +131,4 @@ require __DIR__ . '/waiting.php';
 require __DIR__ . '/tasks.php';
 require __DIR__ . '/origins.php';
 require __DIR__ . '/statements.php';
+require __DIR__ . '/refresh.php';

@@ -4,6 +4,7 @@
 """
 
 from ._event import Event, Reject, Response, Wait
+from ._refresh import RefreshError
 from ._scope import outside
 
-__all__ = ["Event", "Reject", "Response", "Wait", "outside"]
+__all__ = ["Event", "RefreshError", "Reject", "Response", "Wait", "outside"]

@@ -7,6 +7,7 @@ from typing import Any
 
 from . import _store as store
 from ._calls import CallWriter
+from ._changes import is_changes, is_state, write_changes
 from ._event import Reject, Response, Wait
 from ._plan import Handler, Plan
 from ._protocol import Unavailable, digest, write_response
@@ -23,6 +24,7 @@ class Attempt:
         self.calls = CallWriter(tx, request.tasks, request.event, request.base)
         self._is_newest: dict[str, bool] = {}
         """Whether the event has moved each position that it has tried so far."""
+        self._changes: list[str] = []
 
     async def run_all(self) -> Outcome:
         tx, key, first_key = self.tx, self.event.key, self.head["first_key"]
@@ -127,7 +129,7 @@ class Attempt:
         return True
 
     async def _run_handler(self, handler: Handler) -> dict[str, Any] | None:
-        """Returns the handler's answer to the provider, if it has one."""
+        """Returns the handler's answer to the provider, or a state's changes so far, if it has returned any."""
         request, name = self.request, handler.name
         add_call = (lambda *_: None) if request.action == "import" else partial(self.calls.add, name)
         scope = Scope(self.event.key, self.tx.connection, request.database.is_strict, add_call)
@@ -141,12 +143,16 @@ class Attempt:
         finally:
             request.beside |= {name} if scope.wrote_beside else set()
             request.outside |= {name} if scope.used_outside else set()
-        response = self._respond(request.database.convert_response(value))
+        response = self._respond(handler, request.database.convert_response(value))
         request.running = None
         return response
 
-    def _respond(self, value: object) -> dict[str, Any] | None:
-        wants_response = self.head["wants_response"]
+    def _respond(self, handler: Handler, value: object) -> dict[str, Any] | None:
+        if is_state(self.head) and handler.kind == "latest" and is_changes(value):
+            self._changes += value
+            return write_changes(self._changes)
+
+        wants_response = self.head["wants_response"] and not is_state(self.head)
         if isinstance(value, Response) and value.status >= (500 if wants_response else 400):
             raise ValueError(f"it returned the status {value.status}; to fail, raise an error, Wait or Reject")
         return write_response(value) if wants_response and value is not None else None

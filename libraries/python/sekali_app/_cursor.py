@@ -7,6 +7,7 @@ from typing import Any
 from ._store import Dialect
 
 NESTED = "a transaction is already open, so the handlers' work would not be committed when Sekali is told that it is"
+REFRESH_NESTED = "it was called in a transaction, whose rollback would undo its work; commit first"
 
 
 @dataclass(frozen=True)

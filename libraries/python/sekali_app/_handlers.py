@@ -14,12 +14,15 @@ from typing import Any, ClassVar, TypeVar
 
 from . import _store as store
 from ._calls import drop_calls, list_calls, name_of
+from ._changes import STATE_TYPE
 from ._event import Reject, Wait
 from ._plan import DEFAULT_GROUP, Handler, OfEvent
 from ._protocol import PROTOCOL, Refused, Unavailable, verify, write_error
+from ._refresh import DEFAULT_SECONDS, MAX_SECONDS, Fetch, Question, RefreshError
 from ._request import Database, Outcome, Request
 from ._routes import Asgi, Wsgi
 from ._run import Run
+from ._scope import current_scope
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., object])
@@ -33,6 +36,7 @@ class BaseHandlers(ABC):
 
     `secret` may be a list while it is being rotated. With `destination`, requests for any other are refused.
     `once_table` names a table in whose column `idempotency_key` an earlier handler stored the keys of a forward.
+    `url` is the address of Sekali's public listener, which only `refresh` needs.
 
     A handler's write beside the event's transaction fails the event, unless `strict` is False.
     If `strict` is True, handlers also refuse to run while the hook that sees such writes does not work.
@@ -47,11 +51,13 @@ class BaseHandlers(ABC):
         destination: str | None = None,
         once_table: str | None = None,
         strict: bool | None = None,
+        url: str | None = None,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else list(secret or [])
         if not self._secrets or not all(isinstance(key, str) and key.strip() for key in self._secrets):
             raise ValueError("the secret is empty; use the one of Sekali's destination, such as SEKALI_APP_SECRET")
         self._destination, self._once_table = destination, once_table
+        self._url = url
         self._is_strict = strict is None or bool(strict)
         self._needs_hook = bool(strict)
         self._handlers: list[Handler] = []
@@ -121,6 +127,14 @@ class BaseHandlers(ABC):
     @abstractmethod
     def _begin(self, is_test: bool) -> AbstractAsyncContextManager[store.Transaction]:
         """Opens a transaction that commits at the end. Only a test may do so inside another one."""
+
+    @abstractmethod
+    async def _refuse_transaction(self) -> None:
+        """Raises if the caller of `refresh` is in a transaction, other than that of a test."""
+
+    def _is_in_test(self) -> bool:
+        """Returns whether a test framework has wrapped the caller in a transaction."""
+        return False
 
     def _convert_response(self, value: object) -> object:
         return value
@@ -196,6 +210,36 @@ class BaseHandlers(ABC):
             answer["handlers"] = [{name: getattr(handler, name) for name in fields} for handler in self._handlers]
             answer["strict"] = self._is_strict
         return 200, json.dumps({"sekali": PROTOCOL, "key": head["key"], **answer}).encode()
+
+    async def _refresh(self, source: str, customer: str, tenant: str | None, seconds: float) -> list[str]:
+        failure = f"could not refresh {customer} of {source}"
+        try:
+            fetch = await self._prepare_fetch(Question(source, customer, tenant, self._destination, seconds))
+            head, body = await fetch.state(self.is_async)
+        except Exception as error:
+            raise RefreshError(f"{failure}: {error}") from error
+
+        run = self._start(head, body, self._is_in_test())
+        try:
+            return (await run.finish()).changes or []
+        except Exception as error:
+            culprit = run.request.running or "the transaction"
+            problem = f"{culprit} raised {type(error).__name__}: {error}. Sekali sends the state again"
+            raise RefreshError(f"{failure}: {problem}") from error
+
+    async def _prepare_fetch(self, question: Question) -> Fetch:
+        if not self._url:
+            raise ValueError("`url` is not set; pass Sekali's address to the handlers, such as SEKALI_URL")
+        if not isinstance(question.customer, str) or not question.customer:
+            raise ValueError("the customer must be the provider's id, as a string")
+        if not 0 < question.seconds <= MAX_SECONDS:
+            raise ValueError(f"the timeout must be above 0 and at most {MAX_SECONDS} seconds")
+        if not any(_matches(one, {"source": question.source, "type": STATE_TYPE}) for one in self._handlers):
+            raise LookupError(f"this source has no handler for {STATE_TYPE}")
+        if current_scope():
+            raise RuntimeError("it was called in a handler, whose transaction it could wait for; call it in a task")
+        await self._refuse_transaction()
+        return Fetch(self._url, self._secrets, question)
 
     def _done(self, run: Run, outcome: Outcome) -> dict[str, Any]:
         answer = {"result": "done", **asdict(outcome)}
@@ -302,6 +346,15 @@ def _check_pair(one: Handler, other: Handler) -> None:
 
 
 class SyncHandlers(BaseHandlers):
+    def refresh(
+        self, source: str, customer: str, *, tenant: str | None = None, timeout: float = DEFAULT_SECONDS
+    ) -> list[str]:
+        """Runs the handlers of `sekali.customer` now, with the customer's present state, and returns their changes.
+
+        `timeout` limits the seconds for which it waits for Sekali. Every failure raises `RefreshError`.
+        """
+        return self._wait_for(self._refresh(source, customer, tenant, timeout))
+
     def migrate(self) -> None:
         """Creates the library's tables if they are missing."""
         self._wait_for(self._migrate())

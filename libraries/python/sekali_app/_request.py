@@ -9,6 +9,7 @@ from typing import Any
 
 from . import _store as store
 from ._calls import Tasks
+from ._changes import read_changes
 from ._event import Event, read_event
 
 
@@ -26,6 +27,11 @@ class Outcome:
     """Handlers whose `when` was false."""
     tasks: list[str] = field(default_factory=list)
     """The task of each call that has run this time."""
+
+    @property
+    def changes(self) -> list[str] | None:
+        """What the handlers of a customer's state have returned, or None if none has returned a list of strings."""
+        return read_changes(self.response)
 
 
 def write_outcome(outcome: Outcome) -> str:

@@ -2,9 +2,10 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 import sqlalchemy as sa
 from sqlalchemy.orm import Session, SessionTransaction
@@ -27,6 +28,8 @@ class _Use:
 
 _uses: WeakKeyDictionary[SessionTransaction, list[_Use]] = WeakKeyDictionary()
 _use_of: WeakKeyDictionary[sa.Connection, _Use] = WeakKeyDictionary()
+_last_written: ContextVar[ref[sa.RootTransaction] | None] = ContextVar("sekali_last_written", default=None)
+"""The transaction in which this thread or asyncio task has last inserted, updated or deleted."""
 
 
 def install_hooks(is_scoped: bool) -> None:
@@ -42,7 +45,9 @@ def install_hooks(is_scoped: bool) -> None:
             sa.event.listen(*hook)
 
 
-def _see_statement(connection: sa.Connection, cursor: object, sql: str, *_: object) -> None:
+def _see_statement(connection: sa.Connection, cursor: object, sql: str, _: object, context: Any, *__: object) -> None:
+    if getattr(context, "is_crud", False) and (transaction := connection.get_transaction()):
+        _last_written.set(ref(transaction))
     if scope := current_scope():
         database = f"another connection (to {connection.engine.url.database or 'its database'})"
         check_statement(scope, connection, database, connection.dialect.name, sql)
@@ -65,6 +70,13 @@ def _see_connection(session: Session, transaction: SessionTransaction, connectio
     if transaction in _uses:
         _use_of[connection] = _Use()
         _uses[transaction].append(_use_of[connection])
+
+
+def has_open_writes(engine: sa.Engine) -> bool:
+    """Returns whether the caller has written in a transaction that is still open, in any session of the engine."""
+    written = _last_written.get()
+    transaction = written() if written else None
+    return transaction is not None and transaction.is_active and transaction.connection.engine is engine
 
 
 def end_reads(session: Session) -> None:

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from typing import Any
 
-from ._cursor import NESTED, CursorTransaction
+from ._cursor import NESTED, REFRESH_NESTED, CursorTransaction
 from ._handlers import SyncHandlers
 from ._store import Dialect
 
@@ -32,9 +32,16 @@ class Handlers(SyncHandlers):
         destination: str | None = None,
         once_table: str | None = None,
         strict: bool | None = None,
+        url: str | None = None,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict, url=url)
         self._connect = connect
+
+    async def _refuse_transaction(self) -> None:
+        connection = self._connect()
+        if _is_in_transaction(connection, _dialect(connection)):
+            raise RuntimeError(REFRESH_NESTED)
+        connection.close()
 
     @asynccontextmanager
     async def _begin(self, is_test: bool) -> AsyncIterator[CursorTransaction]:

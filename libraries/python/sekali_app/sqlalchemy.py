@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 import sqlalchemy as sa
 from sqlalchemy.dialects.mysql import LONGTEXT
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, SessionTransactionOrigin
 
-from ._cursor import NESTED
+from ._cursor import NESTED, REFRESH_NESTED
 from ._handlers import KEEP_DAYS, BaseHandlers, SyncHandlers
 from ._pool import async_share_of, share_of
-from ._sessions import CONNECTION, DeferredWrites, end_reads, install_hooks, listening
+from ._refresh import DEFAULT_SECONDS
+from ._sessions import CONNECTION, DeferredWrites, end_reads, has_open_writes, install_hooks, listening
 from ._store import Dialect
 
 if TYPE_CHECKING:
@@ -32,8 +33,9 @@ class Handlers(SyncHandlers):
         destination: str | None = None,
         once_table: str | None = None,
         strict: bool | None = None,
+        url: str | None = None,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict, url=url)
         self.sessions = sessions
         self._install_hook(lambda: install_hooks(_is_scoped(sessions)))
 
@@ -48,6 +50,9 @@ class Handlers(SyncHandlers):
         closing = nullcontext() if _is_scoped(self.sessions) else session
         with share_of(*pool) if pool else nullcontext(), closing, session.begin(), _without_commit(session):
             yield _Transaction(session, _dialect(session), (session,), _connection(session))
+
+    async def _refuse_transaction(self) -> None:
+        _leave_transaction(self.sessions())
 
     async def _end_reads(self) -> None:
         if _is_scoped(self.sessions):
@@ -71,10 +76,20 @@ class AsyncHandlers(BaseHandlers):
         destination: str | None = None,
         once_table: str | None = None,
         strict: bool | None = None,
+        url: str | None = None,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict, url=url)
         self.sessions = sessions
         self._install_hook(lambda: install_hooks(_is_scoped(sessions)))
+
+    async def refresh(
+        self, source: str, customer: str, *, tenant: str | None = None, timeout: float = DEFAULT_SECONDS
+    ) -> list[str]:
+        """Runs the handlers of `sekali.customer` now, with the customer's present state, and returns their changes.
+
+        `timeout` limits the seconds for which it waits for Sekali. Every failure raises `RefreshError`.
+        """
+        return await self._refresh(source, customer, tenant, timeout)
 
     async def migrate(self) -> None:
         """Creates the library's tables if they are missing."""
@@ -93,6 +108,9 @@ class AsyncHandlers(BaseHandlers):
             dialect, connection = await session.run_sync(lambda own: (_dialect(own), _connection(own)))
             with _without_commit(session.sync_session), deferred.following(session.sync_session, connection):
                 yield _AsyncTransaction(session, dialect, (session,), connection, deferred)
+
+    async def _refuse_transaction(self) -> None:
+        await self.sessions().run_sync(_leave_transaction)
 
     async def _end_reads(self) -> None:
         if _is_scoped(self.sessions):
@@ -196,6 +214,22 @@ def _refuse_nesting(session: Session, is_test: bool) -> None:
     bind = session.get_bind()
     if session.in_transaction() or (isinstance(bind, sa.Connection) and bind.in_transaction() and not is_test):
         raise RuntimeError(f"{NESTED}. If before_request has read, pass the scoped_session itself as sessions=")
+
+
+def _leave_transaction(session: Session) -> None:
+    """Raises if the caller of `refresh` has begun a transaction or has written in one.
+
+    A page reads its account first, which begins a transaction by itself. If that is in a scoped session, it is ended.
+    """
+    transaction, bind = session.get_transaction(), session.get_bind()
+    is_explicit = transaction is not None and transaction.origin is not SessionTransactionOrigin.AUTOBEGIN
+    is_bound = isinstance(bind, sa.Connection) and bind.in_transaction()
+    if is_explicit or is_bound or has_open_writes(bind.engine):
+        raise RuntimeError(REFRESH_NESTED)
+    try:
+        end_reads(session)
+    except RuntimeError:
+        raise RuntimeError(REFRESH_NESTED) from None
 
 
 def _connection(session: Session) -> sa.Connection:

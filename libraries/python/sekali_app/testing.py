@@ -1,11 +1,13 @@
 """Delivers an event to the handlers without a server."""
 
 import json
+import secrets
 from dataclasses import replace
 from datetime import datetime, timezone
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, TypedDict
 
+from ._changes import STATE_TYPE
 from ._handlers import BaseHandlers
 from ._protocol import digest
 from ._request import Outcome
@@ -19,9 +21,9 @@ __all__ = ["Outcome", "deliver", "deliver_async"]
 
 class Options(TypedDict, total=False):
     id: str
-    """By default, events with the same type and payload have the same id."""
+    """By default, events with the same type and payload have the same id. Each `sekali.customer` has a new one."""
     entity: str
-    """By default, all events are about one entity."""
+    """By default, all events are about one entity. A `sekali.customer` is about its customer."""
     time: datetime
     """By default, each event is newer than the one before."""
     version: int
@@ -48,6 +50,8 @@ async def deliver_async(
 
 def _start(handlers: BaseHandlers, source: str, type: str, payload: object, options: Options) -> Run:
     body = payload if isinstance(payload, bytes) else json.dumps(payload, default=Decimal.__float__).encode()
+    if type == STATE_TYPE:
+        options = {"id": f"state_{secrets.token_hex(12)}", "entity": json.loads(body)["customer"]["id"], **options}
     now = datetime.now(timezone.utc)
     at = options.get("time", now).astimezone(timezone.utc).isoformat(timespec="microseconds")
     tenant, entity, version = options.get("tenant", ""), options.get("entity", "entity"), options.get("version")

@@ -6,6 +6,7 @@ import pytest
 from sekali_app._event import read_event
 from sekali_app._plan import position_key
 from sekali_app._protocol import Refused, verify
+from sekali_app._refresh import sign
 
 VECTORS = json.loads(Path("vectors.json").read_text())
 
@@ -32,6 +33,11 @@ def test_request(vector):
         "body": base64.b64encode(event.body).decode(),
         "payload": event.payload and {name: str(value) for name, value in event.payload.items()},
     }
+
+
+def test_signature_of_refresh():
+    vector = VECTORS["refresh"]
+    assert sign(VECTORS["secret"], base64.b64decode(vector["body"]), vector["now"]) == vector["signature"]
 
 
 @pytest.mark.parametrize("vector", VECTORS["positions"])

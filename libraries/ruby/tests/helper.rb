@@ -54,13 +54,17 @@ class TestCase < ActiveSupport::TestCase
   end
 
   # Returns the answer to a signed request for an event of the source "shop".
-  def ask(webhooks, payload = {}, secret: SECRET, **fields)
+  def ask(webhooks, payload = {}, **fields)
+    signature, body = signed(payload, **fields)
+    _, _, answer = webhooks.call("rack.input" => StringIO.new(body), "HTTP_SEKALI_SIGNATURE" => signature)
+    JSON.parse(answer.join)
+  end
+
+  def signed(payload, secret: SECRET, **fields)
     text = JSON.generate(payload)
     head = Sekali::TestHelper.head("shop", "paid", text, Sekali::TestHelper::DEFAULTS)
     body = "#{JSON.generate(head.merge('sekali' => fields[:action] ? 2 : 1, **fields.stringify_keys))}\n#{text}"
     now = Time.now.to_i
-    signature = "t=#{now},v1=#{OpenSSL::HMAC.hexdigest('SHA256', secret, "sekali-app-v1\n#{now}\n#{body}")}"
-    _, _, answer = webhooks.call("rack.input" => StringIO.new(body), "HTTP_SEKALI_SIGNATURE" => signature)
-    JSON.parse(answer.join)
+    ["t=#{now},v1=#{OpenSSL::HMAC.hexdigest('SHA256', secret, "sekali-app-v1\n#{now}\n#{body}")}", body]
   end
 end

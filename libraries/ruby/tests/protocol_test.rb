@@ -22,6 +22,12 @@ class ProtocolTest < TestCase
     end
   end
 
+  test "the signature of refresh" do
+    vector = VECTORS["refresh"]
+    signature = Sekali::StateRequest.sign(VECTORS["secret"], vector["body"].unpack1("m"), vector["now"])
+    assert_equal vector["signature"], signature
+  end
+
   test "an empty secret accepts nothing" do
     webhooks = handlers { each(:add, source: "shop", types: "*") { Entry.create! } }
     [nil, " ", [nil, ""]].each do |secret|

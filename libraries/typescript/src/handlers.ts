@@ -4,12 +4,14 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { type Begin, savepoints, transactions } from "./begin.js";
 import { collect, readBody } from "./body.js";
 import { finishCall, type PendingCall, readCalls } from "./calls.js";
+import { readChanges, STATE_TYPE } from "./changes.js";
 import { type Database, isContention, type Strict } from "./database.js";
 import { type AnyPayload, type Event, type Head, Reject, type Task, Wait } from "./event.js";
 import { DEFAULT_GROUP, type Registered } from "./plan.js";
 import { PROTOCOL, Refused, verify, writeError } from "./protocol.js";
+import { DEFAULT_REFRESH_MS, fetchState, messageOf, RefreshError, type RefreshOptions, routeOf } from "./refresh.js";
 import { type Failure, Run } from "./run.js";
-import { findHookProblem } from "./scope.js";
+import { findHookProblem, isInHandler } from "./scope.js";
 import { deleteEmptyLocks, pruneSome, readEmptyLocks, schema } from "./store.js";
 
 export const KEEP_DAYS = 400;
@@ -33,6 +35,8 @@ export interface Settings<Tx extends object> {
   /** The secret of Sekali's destination, or several while it is being rotated. */
   secret: string | undefined | readonly (string | undefined)[];
   database: Database<Tx>;
+  /** The address of Sekali's public listener, which only `refresh` needs. */
+  url?: string | undefined;
   /**
    * By default, statements through the application's own client go into the event's transaction
    * while a handler runs, if the library can hook that client. With `true`, handlers refuse to run
@@ -204,6 +208,29 @@ export class Handlers<Tx extends object> {
     const list = () => this.handlers.map(({ name, kind, source, patterns }) => ({ name, kind, source, types: patterns }));
     const report = head.wants_handlers && { handlers: list(), strict: this.strict ?? true };
     return [200, { sekali: PROTOCOL, key: head.key, ...result, beside: [...run.notes.beside], outside: [...run.notes.outside], ...report }];
+  }
+
+  /**
+   * Runs the handlers of `sekali.customer` now, with the customer's present state, and returns their
+   * changes. Every failure is a `RefreshError`.
+   *
+   * Commit first. The handlers have their own transaction, which would wait for the caller's.
+   */
+  async refresh(source: string, customer: string, { tenant, timeoutMs = DEFAULT_REFRESH_MS }: RefreshOptions = {}): Promise<string[]> {
+    const { url, destination } = this.settings;
+    const question = { source, customer, timeout_ms: Math.ceil(timeoutMs), tenant: tenant || undefined, destination };
+    let run: Run<Tx> | undefined;
+    try {
+      const route = routeOf(url, question);
+      if (this.matching(source, STATE_TYPE).length === 0) throw new Error(`this source has no handler for ${STATE_TYPE}`);
+      if (isInHandler()) throw new Error("it was called in a handler, whose transaction it could wait for; call it in a task");
+
+      run = this.start(...(await fetchState(route, this.secrets, question)));
+      return readChanges((await run.finish()).response) ?? [];
+    } catch (cause) {
+      const problem = run ? `${run.running ?? "the transaction"} threw ${cause}. Sekali sends the state again` : messageOf(cause);
+      throw new RefreshError(`could not refresh ${customer} of ${source}: ${problem}`, { cause });
+    }
   }
 
   /** Creates the library's tables if they are missing. */

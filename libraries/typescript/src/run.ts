@@ -4,6 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Begin } from "./begin.js";
 import { type Call, callId, finishCall, insertCall, readCalls, writeCall } from "./calls.js";
+import { isChanges, isState, writeChanges } from "./changes.js";
 import { isAborted, isConflict, isContention, type Transaction } from "./database.js";
 import { type Event, type Head, Reject, readEvent, type Task, Wait } from "./event.js";
 import { defaultLock, type Plan, planFor, type Registered, sortedIds } from "./plan.js";
@@ -33,6 +34,8 @@ export interface Outcome {
   tasks: string[];
   duplicate: boolean;
   response: WrittenResponse | null;
+  /** What the handlers of a customer's state have returned, if any has returned a list of strings. */
+  changes?: string[];
 }
 
 /** What a receipt holds. Every library reads it, so it gets no further field. */
@@ -272,11 +275,13 @@ export class Run<Tx extends object> {
       if (!(await this.advance(tx, position, token))) late.add(position);
     }
     this.calls.set(tx, []);
+    const changes: string[][] = [];
     for (const plan of outcome.duplicate ? [] : this.inside) {
       const isLate = plan.position !== undefined && late.has(plan.position);
-      if (!isLate) await this.blame(plan.handler.name, () => this.runHandler(tx, plan, outcome));
+      if (!isLate) await this.blame(plan.handler.name, () => this.runHandler(tx, plan, outcome, changes));
       (isLate ? outcome.late : outcome.ran).push(plan.handler.name);
     }
+    if (changes.length > 0) outcome.response = writeChanges(changes.flat());
     if (!(await tx.guard.drain())) throw new Error("a query that the handlers did not await is still running");
     if (tx.guard.failure) throw tx.guard.failure;
     await this.close(tx, { key, earlierKey, token }, outcome);
@@ -299,8 +304,8 @@ export class Run<Tx extends object> {
     return (!isOwnKey || (await advance(tx, digest(key, order.entity), token, order))) && advance(tx, key, token, order);
   }
 
-  private async runHandler(tx: Transaction<Tx>, { handler, prepared }: Plan<Tx>, outcome: Outcome): Promise<void> {
-    const { wants_response } = this.head;
+  private async runHandler(tx: Transaction<Tx>, { handler, prepared }: Plan<Tx>, outcome: Outcome, changes: string[][]): Promise<void> {
+    const wants_response = this.head.wants_response && !isState(this.head);
     tx.open();
     const scope = new Scope(tx, handler.name, this.notes);
     const value = await scope.run(() => handler.run(this.event, tx.forHandlers, prepared)).catch((error) => Promise.reject(tx.guard.failure ?? explained(error)));
@@ -309,6 +314,7 @@ export class Run<Tx extends object> {
       throw new Error(`it returned the status ${value.status}; to fail, throw an error, Wait or Reject`);
     }
     if (wants_response && value !== undefined && value !== null) outcome.response = await writeResponse(value);
+    if (isState(this.head) && handler.kind === "latest" && isChanges(value)) changes.push(value);
   }
 
   /** Implements `event.after`. */

@@ -34,6 +34,8 @@ export function shared<T>(name: string, create: () => T): T {
 }
 
 const storage = shared("scope", () => new AsyncLocalStorage<Scope | Probe | undefined>());
+/** The scope that `outside` has left. */
+const left = shared("left", () => new AsyncLocalStorage<Scope | undefined>());
 
 /** One run of one handler. */
 export class Scope {
@@ -96,6 +98,12 @@ export function currentScope(): Scope | undefined {
   return scope && "transaction" in scope ? scope : undefined;
 }
 
+/** Returns whether a handler is running and its transaction is open, also within `outside`. */
+export function isInHandler(): boolean {
+  const scope = currentScope() ?? left.getStore();
+  return scope !== undefined && scope.transaction.isCommitted === undefined;
+}
+
 /**
  * Returns the scope in which a hooked client is being used, if the handler's transaction is one of
  * that client.
@@ -119,8 +127,9 @@ export function withoutScope<T>(work: () => T): T {
  * Its writes stay after a rollback, and a retry repeats them.
  */
 export async function outside<T>(work: () => T): Promise<Awaited<T>> {
-  currentScope()?.note("outside");
-  return await withoutScope(async () => await work());
+  const scope = currentScope();
+  scope?.note("outside");
+  return await left.run(scope ?? left.getStore(), () => withoutScope(async () => await work()));
 }
 
 /**

@@ -5,7 +5,12 @@ export const secret = "fake-app-secret-for-tests";
 export const keyOf = (text) => createHash("sha256").update(text).digest("hex");
 
 /** Returns the answer to a request of the source `shop`. */
-export async function ask(webhooks, { id = "event", payload = {}, ...fields }) {
+export async function ask(webhooks, fields) {
+  return (await webhooks.answer(...signed(fields)))[1];
+}
+
+/** Returns the signature and the body of such a request. */
+export function signed({ id = "event", payload = {}, ...fields }) {
   const head = {
     sekali: fields.action ? 2 : 1,
     destination: "app",
@@ -30,5 +35,5 @@ export async function ask(webhooks, { id = "event", payload = {}, ...fields }) {
   };
   const [body, seconds] = [Buffer.from(`${JSON.stringify(head)}\n${JSON.stringify(payload)}`), Math.floor(Date.now() / 1000)];
   const digest = createHmac("sha256", secret).update(`sekali-app-v1\n${seconds}\n`).update(body).digest("hex");
-  return (await webhooks.answer(`t=${seconds},v1=${digest}`, body))[1];
+  return [`t=${seconds},v1=${digest}`, body];
 }

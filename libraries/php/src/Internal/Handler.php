@@ -48,9 +48,14 @@ final class Handler
 
     public function matches(Head $head): bool
     {
+        return $this->source === $head->fields['source'] && $this->handles($head->fields['type']);
+    }
+
+    public function handles(string $eventType): bool
+    {
         $quote = static fn (string $type): string => str_replace('\*', '.*', preg_quote($type, '/'));
         $pattern = '/^(?:' . implode('|', array_map($quote, $this->types)) . ')$/D';
-        return $this->source === $head->fields['source'] && preg_match($pattern, $head->fields['type']) === 1;
+        return preg_match($pattern, $eventType) === 1;
     }
 
     /** Returns whether it is the same function, registered for other types. */

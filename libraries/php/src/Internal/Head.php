@@ -19,6 +19,7 @@ namespace Sekali\App\Internal;
 final class Head
 {
     public const DEFAULT_GROUP = 'default';
+    public const STATE_TYPE = 'sekali.customer';
 
     /** What Sekali asks for, or null for an ordinary delivery. */
     public readonly ?Action $action;
@@ -30,6 +31,12 @@ final class Head
     {
         $this->action = $fields['sekali'] === 2 ? Action::tryFrom($fields['action'] ?? '') : null;
         $this->handler = $fields['handler'] ?? null;
+    }
+
+    /** Returns whether the event is a customer's state. A forward's type is chosen by the provider. */
+    public function isState(): bool
+    {
+        return $this->fields['type'] === self::STATE_TYPE && $this->fields['destination'] !== 'forward';
     }
 
     /**

@@ -21,7 +21,7 @@ final class Protocol
     private const MAX_RESPONSE_BYTES = 64 << 10;
 
     /** @param list<string> $secrets */
-    public function __construct(private readonly array $secrets, private readonly ?string $destination)
+    public function __construct(public readonly array $secrets, public readonly ?string $destination)
     {
     }
 
@@ -67,8 +67,8 @@ final class Protocol
         // PHP refuses a byte order mark, and half of a surrogate pair.
         $halves = '/\\\\(?:ud[89ab]..\\\\ud[c-f]..|[^u])(*SKIP)(*FAIL)|\\\\ud[89a-f]../i';
         $text = (string) preg_replace([$halves, '/^\xEF\xBB\xBF/'], ['\\\\ufffd', ''], $text);
-        // A float holds any 15 digits.
-        if (preg_match('/[:,[]\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/', $text) === 1) {
+        // A float holds any 15 digits. A time in microseconds, which every state has, is an integer.
+        if (preg_match('/[:,[]\s*-?(?!\d+[^\d.eE])(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/', $text) === 1) {
             $isInString = false;
             $quote = static function (array $match) use (&$isInString): string {
                 $token = (string) $match[0];

@@ -22,6 +22,7 @@ final class Transaction
     private readonly Positions $positions;
     private readonly string $token;
     private readonly Outcome $outcome;
+    private readonly Changes $changes;
     /** @var list<array{string, string}> The handler and the task of each call so far. */
     private array $calls = [];
 
@@ -37,6 +38,7 @@ final class Transaction
         $this->positions = new Positions($store);
         $this->token = bin2hex(random_bytes(16));
         $this->outcome = new Outcome();
+        $this->changes = new Changes();
     }
 
     /**
@@ -167,6 +169,7 @@ final class Transaction
             }
             $this->run($handler, $prepared[$handler->name]);
         }
+        $this->outcome->response ??= $this->changes->toResponse();
     }
 
     private function advance(string $id): bool
@@ -196,15 +199,21 @@ final class Transaction
         $arguments = [$this->event, $database->forHandlers(), ...$prepared];
         /** @var mixed $value */
         $value = $database->toResponse($scope->run(static fn (): mixed => ($handler->run)(...$arguments)));
-        $wantsResponse = $this->head->fields['wants_response'];
+        $this->takeResult($handler, $value);
+        $this->outcome->ran[] = $handler->name;
+        $this->report->running = null;
+    }
+
+    private function takeResult(Handler $handler, mixed $value): void
+    {
+        $wantsResponse = $this->head->fields['wants_response'] && !$this->head->isState();
         if ($value instanceof Response && $value->status >= ($wantsResponse ? 500 : 400)) {
             throw new RuntimeException("it returned the status $value->status; to fail, throw an exception");
         }
         if ($value !== null && $wantsResponse) {
             $this->outcome->response = Protocol::writeResponse($value);
         }
-        $this->outcome->ran[] = $handler->name;
-        $this->report->running = null;
+        $this->changes->take($this->head, $handler, $value);
     }
 
     /**

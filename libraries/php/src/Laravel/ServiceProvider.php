@@ -41,6 +41,7 @@ final class ServiceProvider extends BaseProvider
                 $config->get('sekali.strict') === null
                     ? null
                     : filter_var($config->get('sekali.strict'), FILTER_VALIDATE_BOOL),
+                (string) $config->get('sekali.url'),
             );
             // Under Octane, this is the container of the request, and `$this->app` is not.
             $webhooks->buildClassesWith(static fn (string $class): mixed => $container->make($class));

@@ -11,7 +11,7 @@ from django.db.backends.signals import connection_created
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.csrf import csrf_exempt
 
-from .._cursor import NESTED, CursorTransaction
+from .._cursor import NESTED, REFRESH_NESTED, CursorTransaction
 from .._event import Response
 from .._handlers import SyncHandlers
 from .._pool import share_of
@@ -31,8 +31,9 @@ class Handlers(SyncHandlers):
         destination: str | None = None,
         once_table: str | None = None,
         strict: bool | None = None,
+        url: str | None = None,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict, url=url)
         self._using = using
         self._install_hook(lambda: connection_created.connect(_watch))
 
@@ -63,6 +64,18 @@ class Handlers(SyncHandlers):
             self._install_hook(partial(_watch, other))
         with _pooled(connection), transaction.atomic(self._using), connection.cursor() as cursor:
             yield CursorTransaction(cursor, cast("Dialect", connection.vendor), "%s", (), connection)
+
+    async def _refuse_transaction(self) -> None:
+        connection = connections[self._using]
+        if connection.get_autocommit() or self._is_in_test():
+            return
+        remedy = ". With ATOMIC_REQUESTS, decorate the view with @transaction.non_atomic_requests"
+        raise RuntimeError(REFRESH_NESTED + (remedy if connection.settings_dict["ATOMIC_REQUESTS"] else ""))
+
+    def _is_in_test(self) -> bool:
+        # Django marks the blocks of `TestCase`, so that `atomic(durable=True)` works within them.
+        blocks = getattr(connections[self._using], "atomic_blocks", [])
+        return bool(blocks) and all(getattr(block, "_from_testcase", False) for block in blocks)
 
     def _convert_response(self, value: object) -> object:
         if isinstance(value, HttpResponse):

@@ -18,6 +18,10 @@ module Sekali
   # Rolls back, and makes the event a dead letter.
   class Reject < StandardError; end
 
+  # Handlers.refresh has not brought the customer up to date. Sekali does that later, after the
+  # customer's webhooks.
+  class RefreshError < StandardError; end
+
   # The errors that fail one event. If one of them reached the server, its status 500 would pause
   # the whole destination.
   FAILURES = [StandardError, ScriptError, SystemStackError].freeze
@@ -35,6 +39,7 @@ end
 require_relative "attempt"
 require_relative "autocommit"
 require_relative "calls"
+require_relative "changes"
 require_relative "endpoint"
 require_relative "event"
 require_relative "follow_up"
@@ -45,10 +50,12 @@ require_relative "outcome"
 require_relative "plan"
 require_relative "protocol"
 require_relative "railtie"
+require_relative "refresh"
 require_relative "request"
 require_relative "run"
 require_relative "scope"
 require_relative "server_tables"
+require_relative "state_request"
 require_relative "statement"
 require_relative "store"
 require_relative "transaction"

@@ -10,6 +10,7 @@ module Sekali
       @prepared = prepared
       @store = store
       @calls = Calls.new(request, store)
+      @changes = nil
     end
 
     def calls? = @calls.any?
@@ -80,7 +81,7 @@ module Sekali
 
       late, due = @plan.inside.partition { |handler| handler.latest? && !is_newest[@plan.positions[handler.name]] }
       due.each { |handler| run_handler(handler) }
-      Outcome.new(ran: due.map(&:name), late: late.map(&:name))
+      Outcome.new(ran: due.map(&:name), late: late.map(&:name), response: @changes && Changes.write(@changes))
     end
 
     # Returns for each position's id whether the event is the newest. It writes them in sorted
@@ -102,7 +103,8 @@ module Sekali
       @calls.collect(handler.name) do |event|
         prepared = handler.prepare ? [@prepared[handler.name]] : []
         scope = Scope.new(@request, handler.name, @store.connection)
-        scope.run { @request.call(handler.name, handler.function, event, *prepared) }
+        value = scope.run { @request.call(handler.name, handler.function, event, *prepared) }
+        @changes = [*@changes, *value] if Protocol.state?(@request.head) && handler.latest? && Changes.list?(value)
       end
     end
 

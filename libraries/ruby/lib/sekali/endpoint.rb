@@ -28,9 +28,8 @@ module Sekali
       # A middleware may have read the body already.
       env["rack.input"].try(:rewind)
       body = env["rack.input"]&.read(MAX_BODY_BYTES).to_s
-      secrets = Array(@handlers.secret || ENV.fetch("SEKALI_APP_SECRET", nil))
       signature = env["HTTP_SEKALI_SIGNATURE"].to_s
-      Protocol.verify(signature, body, secrets:, destination: @handlers.destination, now: Time.now)
+      Protocol.verify(signature, body, secrets: @handlers.secrets, destination: @handlers.destination, now: Time.now)
     end
 
     def respond(status, answer)

@@ -28,10 +28,12 @@ module Sekali
     def latest? = kind == :latest
     def after? = kind == :after
 
-    def matches?(event)
-      return false unless source == event.source
+    def matches?(event) = handles?(event.source, event.type)
 
-      types.any? { |type| event.type.match?(/\A#{Regexp.escape(type).gsub('\*', '.*')}\z/m) }
+    def handles?(event_source, event_type)
+      return false unless source == event_source
+
+      types.any? { |type| event_type.match?(/\A#{Regexp.escape(type).gsub('\*', '.*')}\z/m) }
     end
 
     # Returns the handler as the protocol lists it.

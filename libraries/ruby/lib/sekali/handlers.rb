@@ -23,6 +23,10 @@ module Sekali
     # is the variable SEKALI_APP_SECRET.
     class_attribute :secret, instance_accessor: false
 
+    # The address of Sekali's public listener, which only `refresh` needs. By default, it is the
+    # variable SEKALI_URL.
+    class_attribute :url, instance_accessor: false
+
     # If this is set, requests for any other destination are refused.
     class_attribute :destination, instance_accessor: false
 
@@ -71,6 +75,15 @@ module Sekali
 
       # Answers a request from Sekali, as a Rack application.
       def call(env) = Endpoint.new(self).call(env)
+
+      # Runs the handlers of `sekali.customer` now, with the customer's present state, and returns
+      # their changes. `timeout:` limits the wait for Sekali. Every failure raises a RefreshError.
+      def refresh(source, customer, tenant: nil, timeout: Refresh::DEFAULT_SECONDS)
+        Refresh.new(self, source.to_s, customer).call(tenant:, seconds: timeout.to_f)
+      end
+
+      # Returns the secrets that are in use.
+      def secrets = Array(secret || ENV.fetch("SEKALI_APP_SECRET", nil))
 
       private
 

@@ -19,12 +19,16 @@ module Sekali
     attr_accessor :duplicate
     alias duplicate? duplicate
 
+    # The changes of a customer's state, in the form that Sekali gets.
+    attr_reader :response
+
     def self.from_receipt(text)
       stored = JSON.parse(text)
-      new(ran: stored["ran"] || [], late: stored["late"] || [])
+      new(ran: stored["ran"] || [], late: stored["late"] || [], response: stored["response"])
     end
 
-    def initialize(ran: [], late: [], duplicate: false)
+    def initialize(ran: [], late: [], duplicate: false, response: nil)
+      @response = response
       @ran = ran
       @late = late
       @duplicate = duplicate
@@ -33,11 +37,15 @@ module Sekali
       @tasks = []
     end
 
+    # Returns what the handlers of a customer's state have returned, or nil if none has returned an
+    # array of strings.
+    def changes = Changes.read(response)
+
     def names = ran + late
 
     # Every library reads a receipt, so it gets no further field.
-    def to_receipt = JSON.generate({ ran:, late:, response: nil }, ascii_only: true)
+    def to_receipt = JSON.generate({ ran:, late:, response: }, ascii_only: true)
 
-    def to_h = { ran:, late:, missed:, skipped:, tasks:, duplicate: }
+    def to_h = { ran:, late:, missed:, skipped:, tasks:, duplicate:, response: }.compact
   end
 end

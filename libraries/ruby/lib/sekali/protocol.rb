@@ -10,10 +10,14 @@ module Sekali
     VERSION_WITH_ACTIONS = 2
     ACTIONS = %w[inspect only rollback import latest].freeze
     TOLERANCE_SECONDS = 300
+    STATE_TYPE = "sekali.customer"
 
     class << self
       # Returns the id that the protocol writes as H(a, b, …).
       def digest(*parts) = OpenSSL::Digest.hexdigest("SHA256", parts.map(&:b).join("\n"))
+
+      # Returns whether the event is a customer's state. A forward's type is chosen by the provider.
+      def state?(head) = head["type"] == STATE_TYPE && head["destination"] != "forward"
 
       # Returns the request's head and the event's raw body.
       def verify(signature, body, secrets:, destination:, now:)
@@ -56,7 +60,7 @@ module Sekali
         if destination && destination.to_s != head["destination"]
           raise Refused, "it is for the destination #{head['destination']}, not for #{destination}"
         end
-        return unless head["wants_response"]
+        return if !head["wants_response"] || state?(head)
 
         raise Refused, 'the library for Ruby cannot answer a provider; use a destination with kind = "app"'
       end

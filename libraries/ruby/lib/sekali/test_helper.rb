@@ -5,6 +5,7 @@ module Sekali
   module TestHelper
     # The options of #deliver, with their defaults. So by default, all events are about one entity,
     # and each is newer than the one before. Events with the same type and payload have the same id.
+    # Each `sekali.customer` has a new id, and is about its customer.
     DEFAULTS = { id: nil, entity: "entity", time: nil, version: nil, tenant: "", waited: 0, headers: {} }.freeze
 
     # Runs handlers and tasks as for a real request, and raises what they raise. It works within a
@@ -15,7 +16,7 @@ module Sekali
       raise ArgumentError, "#{handlers} has no handler for the source #{source}" unless is_known
 
       body = payload.is_a?(String) ? payload : JSON.generate(payload)
-      head = TestHelper.head(source.to_s, type, body, DEFAULTS.merge(options))
+      head = TestHelper.head(source.to_s, type, body, TestHelper.defaults(type, body).merge(options))
       outcome = Run.new(Request.new(handlers, head, body, is_test: true)).finish
 
       # A receipt from an earlier test must not look like a run.
@@ -24,6 +25,12 @@ module Sekali
     end
 
     class << self
+      def defaults(type, body)
+        return DEFAULTS unless type == Protocol::STATE_TYPE
+
+        DEFAULTS.merge(id: "state_#{SecureRandom.hex(12)}", entity: JSON.parse(body).fetch("customer").fetch("id"))
+      end
+
       # Returns what Sekali would say about the event.
       def head(source, type, body, options)
         id = (options[:id] || Protocol.digest(type, body)[0, 24]).to_s
