@@ -201,8 +201,12 @@ func signRefresh(secret string, body []byte, now time.Time) string {
 
 func (r reply) problem() string {
 	var refusal struct{ Message string }
+	hasMessage := json.Unmarshal(r.body, &refusal) == nil && refusal.Message != ""
 	switch {
-	case json.Unmarshal(r.body, &refusal) == nil && refusal.Message != "":
+	case hasMessage && r.status == http.StatusNotFound:
+		// A Sekali without this route says that it has no such source.
+		return fmt.Sprintf("Sekali answered 404: %.1000s (if the source is not found: %s)", refusal.Message, noRoute)
+	case hasMessage:
 		return fmt.Sprintf("Sekali answered %d: %.1000s", r.status, refusal.Message)
 	case r.status >= http.StatusInternalServerError:
 		return fmt.Sprintf("the server answered %d; Sekali may be down", r.status)

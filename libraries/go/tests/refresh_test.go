@@ -60,7 +60,7 @@ func standIn(t *testing.T) (url string, asked chan string) {
 		case "down":
 			http.Error(w, `{"message": "the provider failed"}`, http.StatusBadGateway)
 		case "old":
-			http.NotFound(w, r)
+			http.Error(w, `{"message": "There is no such source."}`, http.StatusNotFound)
 		case "moved":
 			http.Redirect(w, r, "/refresh/elsewhere", http.StatusTemporaryRedirect)
 		case "altered":

@@ -22,7 +22,7 @@ $answerTo = static function (string $given, string $body): array {
     $chunks = array_map(fn (string $part) => dechex(strlen($part)) . "\r\n$part\r\n", [...str_split($state, 99), '']);
     return match ($customer) {
         'down' => [502, '{"message": "the provider failed"}'],
-        'old' => [404, 'Not found'],
+        'old' => [404, '{"message": "There is no such source."}'],
         'moved' => [307, '', "Location: /refresh/elsewhere\r\n"],
         'unsigned' => [200, $state],
         'altered' => [200, "$state ", $signed],

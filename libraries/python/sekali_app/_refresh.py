@@ -53,8 +53,10 @@ class _Reply:
     body: bytes
 
     def problem(self) -> str:
+        # A Sekali without this route says that it has no such source.
+        hint = f" (if the source is not found: {_NO_ROUTE})" if self.status == HTTPStatus.NOT_FOUND else ""
         with suppress(ValueError, LookupError, TypeError):
-            return f"Sekali answered {self.status}: {json.loads(self.body)['message'][:1000]}"
+            return f"Sekali answered {self.status}: {json.loads(self.body)['message'][:1000]}{hint}"
         is_other_route = self.status < HTTPStatus.INTERNAL_SERVER_ERROR
         return f"the server answered {self.status}; {_NO_ROUTE if is_other_route else 'Sekali may be down'}"
 

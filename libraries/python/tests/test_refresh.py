@@ -40,7 +40,7 @@ class Sekali(BaseHTTPRequestHandler):
             return self.trickle()
         faults = {
             "down": (502, b'{"message": "the provider failed"}'),
-            "old": (404, b"Not found"),
+            "old": (404, b'{"message": "There is no such source."}'),
             "moved": (307, b"", {"Location": "/refresh/elsewhere"}),
             "unsigned": (200, state),
             "altered": (200, state + b" ", {"Sekali-Signature": signature}),
@@ -115,7 +115,7 @@ def test_a_state_may_have_megabytes(make):
     ("customer", "problem"),
     [
         ("down", "Sekali answered 502: the provider failed"),
-        ("old", "answered 404; .* upgrade Sekali"),
+        ("old", "answered 404: .* upgrade Sekali"),
         ("moved", "answered 307"),
         ("unsigned", "it is not signed"),
         ("altered", "the signature is wrong"),

@@ -8,7 +8,8 @@ class RefreshTest < TestCase
   STATE = { type: "sekali.customer", customer: "cus_1", key: "cus_1" }.freeze
   WRONG = { "other" => { customer: "cus_1" }, "event" => { type: "paid" }, "source" => { source: "other" } }.freeze
   FAULTS = {
-    "down" => [502, '{"message": "the provider failed"}'], "old" => [404, "Not found"],
+    "down" => [502, '{"message": "the provider failed"}'],
+    "old" => [404, '{"message": "There is no such source."}'],
     "moved" => [307, "", "Location: /refresh/elsewhere\r\n"]
   }.freeze
 

@@ -103,8 +103,10 @@ async function ask(route: URL, secrets: readonly string[], question: Question): 
 }
 
 function problemOf({ status, body }: Reply): string {
+  // A Sekali without this route says that it has no such source.
+  const hint = status === 404 ? ` (if the source is not found: ${NO_ROUTE})` : "";
   try {
-    return `Sekali answered ${status}: ${JSON.parse(Buffer.from(body).toString()).message.slice(0, 1000)}`;
+    return `Sekali answered ${status}: ${JSON.parse(Buffer.from(body).toString()).message.slice(0, 1000)}${hint}`;
   } catch {
     return `the server answered ${status}; ${status < 500 ? NO_ROUTE : "Sekali may be down"}`;
   }

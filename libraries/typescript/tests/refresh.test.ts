@@ -31,7 +31,7 @@ const sekali = createServer(async (request, response) => {
   const [signature, state] = signed({ ...STATE, id: customer, customer, tenant, payload, ...wrong });
   const [status, answer, headers] = {
     down: [502, '{"message": "the provider failed"}'],
-    old: [404, "Not found"],
+    old: [404, '{"message": "There is no such source."}'],
     moved: [307, "", { location: "/refresh/elsewhere" }],
     unsigned: [200, state],
     altered: [200, `${state} `, { "sekali-signature": signature }],
@@ -78,7 +78,7 @@ test("a state may have megabytes", async () => {
 
 test.each([
   ["down", "could not refresh down of shop: Sekali answered 502: the provider failed"],
-  ["old", /answered 404; .* upgrade Sekali/],
+  ["old", /answered 404: .* upgrade Sekali/],
   ["moved", "answered 307"],
   ["unsigned", "it is not signed"],
   ["altered", "the signature is wrong"],

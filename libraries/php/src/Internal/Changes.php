@@ -34,7 +34,6 @@ final class Changes
         if (!is_array($value) || array_filter(array_keys($value), is_string(...)) !== []) {
             return;
         }
-        /** @var list<string> $changes */
         $changes = array_values(array_filter($value, is_string(...)));
         if (count($changes) === count($value)) {
             $this->all = [...$this->all ?? [], ...$changes];
@@ -56,7 +55,7 @@ final class Changes
             $more = count($changes) - self::MAX_CHANGES + 1;
             $changes = [...array_slice($changes, 0, self::MAX_CHANGES - 1), "and $more more"];
         }
-        $json = json_encode(array_map(self::cut(...), $changes), self::FLAGS);
+        $json = (string) json_encode(array_map(self::cut(...), $changes), self::FLAGS);
         return Protocol::writeResponse(new Response(200, $json, 'application/json'));
     }
 
@@ -74,7 +73,7 @@ final class Changes
     private static function cut(string $change): string
     {
         // The way through JSON replaces bytes that are not UTF-8, without the extension mbstring.
-        $text = (string) json_decode(json_encode(substr($change, 0, 4 * self::MAX_LENGTH), self::FLAGS));
+        $text = (string) json_decode((string) json_encode(substr($change, 0, 4 * self::MAX_LENGTH), self::FLAGS));
         return (string) preg_replace('/^.{' . self::MAX_LENGTH . '}\K.+/su', '', $text);
     }
 }

@@ -109,10 +109,12 @@ final class Refresh
 
     private static function problemOf(int $status, string $body): string
     {
-        /** @var mixed $message */
-        $message = ((array) json_decode($body, true))['message'] ?? null;
-        if (is_string($message)) {
-            return "Sekali answered $status: " . substr($message, 0, 1000);
+        /** @var mixed $refusal */
+        $refusal = json_decode($body, true);
+        if (is_array($refusal) && isset($refusal['message']) && is_string($refusal['message'])) {
+            // A Sekali without this route says that it has no such source.
+            $hint = $status === 404 ? ' (if the source is not found: ' . self::NO_ROUTE . ')' : '';
+            return "Sekali answered $status: " . substr($refusal['message'], 0, 1000) . $hint;
         }
         return "the server answered $status; " . ($status < 500 ? self::NO_ROUTE : 'Sekali may be down');
     }

@@ -83,7 +83,9 @@ module Sekali
 
     def problem_of(answer)
       message = message_in(answer.body.to_s)
-      return "Sekali answered #{answer.code}: #{message.truncate(Endpoint::MAX_MESSAGE_LENGTH)}" if message
+      # A Sekali without this route says that it has no such source.
+      hint = " (if the source is not found: #{NO_ROUTE})" if answer.is_a?(Net::HTTPNotFound)
+      return "Sekali answered #{answer.code}: #{message.truncate(Endpoint::MAX_MESSAGE_LENGTH)}#{hint}" if message
 
       "the server answered #{answer.code}; #{answer.is_a?(Net::HTTPServerError) ? 'Sekali may be down' : NO_ROUTE}"
     end
