@@ -88,7 +88,10 @@ pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{decode_origins, lock_entities, read_entity, save_entities};
 pub use environment::check_environments;
-pub use first_import::{CompleteFirstImport, FirstImport, ReadFirstImport, ScheduleFirstImport};
+pub use first_import::{
+    CompleteFirstImport, CustomerHash, FirstImport, ReadFirstImport, ReadHeldCustomers,
+    ReleaseCustomers, ScheduleFirstImport,
+};
 pub(crate) use first_import::{MarkHeld, wake_held_messages};
 pub use handshakes::{HandshakeOutcome, NoteHandshake};
 pub(crate) use held::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};

@@ -6,14 +6,21 @@
 //! *first import* is complete. That is an import that began after the first webhook. An earlier one
 //! does not count, because objects may have changed between it and the first webhook.
 //!
-//! The record only ever advances, so nodes need no lock for it.
+//! An import is complete even if a few objects could not be written. The mirror is then incomplete
+//! only for the customers of those objects, so only their messages stay held. They are the *held
+//! customers*, each of which is a hash in `webhook_import_marks`.
+//!
+//! The record only ever advances, and the held customers only become fewer, so nodes need no lock.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Update, ValueRows};
+use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Update, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
+use sekali_model::fingerprint::payload_hash;
 use sekali_model::limits::NEVER_MS;
+use serde::{Deserialize, Serialize};
 
 use super::outbox::wake_seqs;
 
@@ -27,8 +34,71 @@ pub enum FirstImport {
     AwaitsWebhook,
     /// An import counts if it begins at this time or later, in milliseconds UTC.
     DueSince(i64),
-    /// The mirror is complete.
+    /// The mirror is complete, except for the held customers.
     Complete,
+}
+
+/// Identifies a customer of a tenant. It is a hash, so an erasure need not find it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CustomerHash(i64);
+
+impl CustomerHash {
+    /// Hashes a customer's id. The result is stored, so the method must not change.
+    pub fn of(tenant: &str, customer_id: &str) -> Self {
+        let [a, b, c, d, e, f, g, h, ..] =
+            payload_hash(format!("{tenant}\n{customer_id}").as_bytes());
+        Self(i64::from_le_bytes([a, b, c, d, e, f, g, h]))
+    }
+}
+
+/// Returns the name under which the marks of a source's held customers are stored.
+fn held_marks(source: &str) -> String {
+    format!("{source}/held")
+}
+
+/// Reads the customers whose messages stay held, although the source's first import is complete.
+pub struct ReadHeldCustomers(pub Arc<str>);
+
+impl Transaction for ReadHeldCustomers {
+    type Output = BTreeSet<CustomerHash>;
+    const STEP: &'static str = "read the customers whose messages are held";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const READ: &str = "select subject from webhook_import_marks where run = ?";
+        let marks = held_marks(&self.0);
+        let hashes = conn.query_column(READ, &[Value::Text(&marks)]).await;
+        let hashes = hashes.step(Self::STEP)?;
+        Ok(hashes.into_iter().map(CustomerHash).collect())
+    }
+}
+
+/// Ends the hold of a source's held customers.
+pub struct ReleaseCustomers {
+    /// The source's id.
+    pub source: Arc<str>,
+    /// The customers that stay held, if they are.
+    pub except: BTreeSet<CustomerHash>,
+}
+
+impl Transaction for ReleaseCustomers {
+    type Output = ();
+    const STEP: &'static str = "release the customers whose messages are held";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        static RELEASE: Delete = Delete::new(
+            "webhook_import_marks",
+            "run = {0} and subject = {1}",
+            &[Kind::Key, Kind::Int],
+        );
+        let held = ReadHeldCustomers(self.source.clone()).run(conn).await?;
+        let marks = held_marks(&self.source);
+        let mut rows = ValueRows::with_capacity(2, held.len());
+        for CustomerHash(hash) in held.difference(&self.except) {
+            rows.push([Value::Text(&marks), (*hash).into()]);
+        }
+        let release = conn.change(BulkWrite::delete(&RELEASE, rows));
+        release.await.step(Self::STEP).map(drop)
+    }
 }
 
 /// Reads how far a source's first import has come.
@@ -85,7 +155,21 @@ pub struct CompleteFirstImport {
     pub source: Arc<str>,
     /// When the import began, in milliseconds UTC.
     pub began_at_ms: i64,
+    /// The customers who have an object that the import could not write.
+    pub held_customers: BTreeSet<CustomerHash>,
 }
+
+static HOLD_CUSTOMER: Insert = Insert::new(
+    "webhook_import_marks",
+    &[
+        ("run", Kind::Key),
+        ("subject", Kind::Int),
+        ("object", Kind::Int),
+        ("effect", Kind::Int),
+        ("merit", Kind::Int),
+    ],
+    OnConflict::Ignore,
+);
 
 impl Transaction for CompleteFirstImport {
     type Output = bool;
@@ -95,7 +179,18 @@ impl Transaction for CompleteFirstImport {
         const COMPLETE: &str = "update webhook_first_imports set began_at = ? where source = ? and due_at <= ? and began_at is null";
         let began_at_ms = Value::from(self.began_at_ms);
         let values = [began_at_ms, Value::Text(&self.source), began_at_ms];
-        Ok(conn.execute(COMPLETE, &values).await.step(Self::STEP)? > 0)
+        if conn.execute(COMPLETE, &values).await.step(Self::STEP)? == 0 {
+            return Ok(false);
+        }
+
+        let marks = held_marks(&self.source);
+        let mut rows = ValueRows::with_capacity(5, self.held_customers.len());
+        for CustomerHash(hash) in &self.held_customers {
+            rows.push_both([Value::Text(&marks)], [*hash, 0, 0, 0].map(Value::Int));
+        }
+        let hold = conn.change(BulkWrite::insert(&HOLD_CUSTOMER, rows));
+        hold.await.step(Self::STEP)?;
+        Ok(true)
     }
 }
 

@@ -334,6 +334,26 @@ impl FetchedObject {
         shown_at: i64,
         api_version: Option<&str>,
     ) -> Result<NewEvent, String> {
+        let (headers, body) = self.wrap(event, shown_at, api_version);
+        let now_ms = Clock::System.now_ms();
+        event.identify(&self.kind.source, &headers, &body.into(), now_ms)
+    }
+
+    /// Returns the id of its customer, even if the object is too faulty to become an event.
+    pub(crate) fn customer_id(&self) -> Option<String> {
+        let event_type = self.kind.types(self.item()).into_iter().next()?;
+        let (_, body) = self.wrap(&self.as_import(&event_type), self.at_ns, None);
+        let mapping = &self.kind.source.mapping;
+        mapping.stored_customer_id("{}", &body.into())
+    }
+
+    /// Returns the headers and the body of a webhook that contains the object.
+    fn wrap(
+        &self,
+        event: &ObjectEvent,
+        shown_at: i64,
+        api_version: Option<&str>,
+    ) -> (HeaderMap, String) {
         let time = Timestamp::from_microsecond(shown_at / 1000).unwrap_or_default();
         let value = |template: &str| -> Option<Value> {
             Some(match template {
@@ -382,12 +402,7 @@ impl FetchedObject {
             }
         }
 
-        event.identify(
-            &self.kind.source,
-            &headers,
-            &body.into(),
-            Clock::System.now_ms(),
-        )
+        (headers, body)
     }
 }
 

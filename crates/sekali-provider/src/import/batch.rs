@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::import::ComparedRow;
+use sekali_engine::store::CustomerHash;
 use sekali_model::event::NewEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
@@ -121,7 +122,12 @@ impl Run<'_> {
             report.recorded += u64::from(object.is_recorded);
         }
 
+        let NewEvent {
+            scope, customer_id, ..
+        } = &object.event;
         for difference in object.found.drain(..) {
+            let customer = customer_id.as_ref().map(|id| CustomerHash::of(scope, id));
+            self.note_unwritten(&difference, customer);
             self.state.report.note_row(&difference, &object.event);
             self.found(difference);
         }
@@ -144,7 +150,12 @@ impl Run<'_> {
                     "the provider has no event for its state",
                 ),
                 Err(problem) => {
-                    self.found(Difference::of(DifferenceKind::Failed, &read).because(problem))
+                    let failure = Difference::of(DifferenceKind::Failed, &read).because(problem);
+                    let customer = read.customer_id();
+                    let customer = customer.map(|id| CustomerHash::of(&read.tenant, &id));
+                    self.note_unwritten(&failure, customer);
+                    self.state.report.note_unusable(&failure, &read);
+                    self.found(failure);
                 }
             }
         }

@@ -1,10 +1,11 @@
 //! Stores how far a run has come, so that the next one continues if it does not end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sekali_db::error::Result;
+use sekali_engine::store::CustomerHash;
 use serde::{Deserialize, Serialize};
 
 use super::by_id::Doubt;
@@ -33,6 +34,9 @@ pub(super) struct Checkpoint {
     pub(super) postponed: BTreeMap<usize, usize>,
     /// The objects to read again at the end.
     pub(super) doubts: Vec<Doubt>,
+    /// The customers who have an object that could not be written to the mirror.
+    /// A checkpoint without this field cannot be continued, since its failures are unknown.
+    pub(super) unwritten_customers: BTreeSet<CustomerHash>,
     pub(super) report: Report,
 }
 

@@ -3,20 +3,28 @@
 //!
 //! The relay holds the source's messages until then.
 //! `store/first_import.rs` in the engine says why.
+//!
+//! If the import cannot write some objects, the messages of their customers stay held. This module
+//! releases a customer when a later import has written her objects. It releases all of them when
+//! webhooks have written the rows, or when an operator has dismissed the differences.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use sekali_db::error::Result;
 use sekali_db::{Store, is_same_table};
 use sekali_engine::store::{
-    CompleteFirstImport, FirstImport, ReadFirstImport, ScheduleFirstImport,
+    CompleteFirstImport, CustomerHash, FirstImport, ReadFirstImport, ReadHeldCustomers,
+    ReleaseCustomers, ScheduleFirstImport,
 };
 use sekali_model::backoff::Backoff;
-use sekali_model::text::counted;
-use sekali_status::findings::{JobFindings, ProviderJob};
+use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
+use sekali_status::watch::event_types::ReadDismissed;
 
+use super::report::is_about;
+use super::run::Run;
 use super::store::HasWebhook;
-use super::{DifferenceKind, ImportOptions, Importer, Report};
+use super::{Difference, DifferenceKind, ImportOptions, Importer, Report};
 use crate::api::state::{FinishRun, RunLease, RunStart, ScheduleRetry};
 
 /// The shortest time between two looks for the first webhook.
@@ -32,10 +40,55 @@ const BACKOFF: Backoff = Backoff {
     cap: Duration::from_hours(1),
 };
 
+/// The most customers that are held one by one. If more have an object that cannot be written, the
+/// cause is hardly in the objects. The import then counts as failed, and is tried again.
+const MAX_HELD_CUSTOMERS: usize = 500;
+
+/// The time between two looks at whether the held customers can be released.
+const RELEASE_POLL: Duration = Duration::from_secs(2);
+
+impl Run<'_> {
+    /// Notes an object's customer, if a difference means that the mirror lacks the object's state.
+    pub(super) fn note_unwritten(
+        &mut self,
+        difference: &Difference,
+        customer: Option<CustomerHash>,
+    ) {
+        let is_unwritten = !difference.written
+            && matches!(
+                difference.kind,
+                DifferenceKind::Failed | DifferenceKind::DeletedHere
+            );
+        let noted = &mut self.state.unwritten_customers;
+        if is_unwritten
+            && self.importer.is_of_mirror(difference.place())
+            && noted.len() <= MAX_HELD_CUSTOMERS
+        {
+            noted.extend(customer);
+        }
+    }
+}
+
 impl Importer {
+    /// Runs the source's first import, and returns when none of its messages is held any more.
+    pub async fn run_first_import(&self, store: &Store) {
+        self.import_until_complete(store).await;
+        loop {
+            let pause = match self.release_if_settled(store).await {
+                Ok(true) => return,
+                Ok(false) => RELEASE_POLL,
+                Err(error) => {
+                    self.log_failure(&error);
+                    RunLease::DURATION
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// Waits for the source's first webhook, and then imports until one run is complete.
     /// It takes turns with other nodes.
-    pub async fn run_first_import(&self, store: &Store) {
+    async fn import_until_complete(&self, store: &Store) {
         let mut retry = ScheduleRetry::with_backoff(BACKOFF);
         let mut runs = 0;
         loop {
@@ -123,41 +176,71 @@ impl Importer {
         }
 
         let source = self.source.id.clone();
-        let unwritten = self.unwritten_in_mirror(report);
-        if unwritten == 0 {
-            let began_at_ms = report.began_at;
+        let unwritten = &report.unwritten_customers;
+        let is_complete =
+            store.read(ReadFirstImport(source.clone())).await? == FirstImport::Complete;
+        if unwritten.len() > MAX_HELD_CUSTOMERS {
+            if !is_complete {
+                findings.failure = Some(format!(
+                    "the mirror's rows of more than {MAX_HELD_CUSTOMERS} customers could not be \
+                     written; `sekali import {source} --yes` says why"
+                ));
+            }
+        } else if is_complete {
+            let except = unwritten.clone();
+            store.write(ReleaseCustomers { source, except }).await?;
+        } else {
+            // The findings come first. Otherwise another node could see the held customers beside
+            // the findings of an earlier run, and release them.
+            let key = job.key(&source);
+            store.write(SaveFindings(key, findings.clone())).await?;
             store
                 .write(CompleteFirstImport {
                     source,
-                    began_at_ms,
+                    began_at_ms: report.began_at,
+                    held_customers: unwritten.clone(),
                 })
                 .await?;
-        } else if store.read(ReadFirstImport(source)).await? != FirstImport::Complete {
-            findings.failure = Some(format!(
-                "{} of the mirror could not be written; `sekali import {} --yes` says why",
-                counted(unwritten, "row"),
-                self.source.id
-            ));
         }
         Ok(findings)
     }
 
-    /// Counts the rows that the mirror still lacks after a run, or that the run has failed to
-    /// correct.
-    fn unwritten_in_mirror(&self, report: &Report) -> u64 {
-        // An object that fails before it has a row is counted under its kind.
-        let is_of_mirror = |place: &str| {
-            let mut tables = self.source.mirror_tables();
-            tables.any(|table| is_same_table(table, place))
-                || self.source.objects.object(place).is_some()
-        };
-        report
-            .all_counts()
-            .filter(|(place, kind, _)| {
-                matches!(kind, DifferenceKind::Failed | DifferenceKind::DeletedHere)
-                    && is_of_mirror(place)
-            })
-            .map(|(.., count)| count.found - count.written)
-            .sum()
+    /// Releases the held customers if `status` reports no difference in the mirror any more.
+    /// Returns whether nobody is held now.
+    async fn release_if_settled(&self, store: &Store) -> Result<bool> {
+        let source = self.source.id.clone();
+        if store
+            .read(ReadHeldCustomers(source.clone()))
+            .await?
+            .is_empty()
+        {
+            return Ok(true);
+        }
+
+        let key = ProviderJob::Import.key(&source);
+        let findings = store.read(ReadFindings(key)).await?;
+        let dismissed = store.read(ReadDismissed).await?.remove(&*source);
+        let open = findings.open_causes(&dismissed.unwrap_or_default());
+        let mut places = self.mirror_places();
+        let has_difference = places.any(|place| open.keys().any(|cause| is_about(cause, place)));
+        if has_difference || findings.failure.is_some() {
+            return Ok(false);
+        }
+
+        let except = BTreeSet::new();
+        store.write(ReleaseCustomers { source, except }).await?;
+        Ok(true)
+    }
+
+    /// Lists the places under which the mirror's differences are counted.
+    /// An object that fails before it has a row is counted under its kind.
+    fn mirror_places(&self) -> impl Iterator<Item = &str> {
+        let kinds = self.source.objects.objects.iter();
+        let kinds = kinds.map(|object| object.name.as_str());
+        self.source.mirror_tables().chain(kinds)
+    }
+
+    fn is_of_mirror(&self, place: &str) -> bool {
+        self.mirror_places().any(|own| is_same_table(own, place))
     }
 }

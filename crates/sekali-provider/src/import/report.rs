@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use sekali_engine::apply::side_paths::import::ColumnDifference;
+use sekali_engine::store::CustomerHash;
 use sekali_model::event::NewEvent;
 use sekali_model::text::counted;
 use sekali_status::findings::rows::DifferingRows;
@@ -12,6 +13,7 @@ use sekali_status::findings::{JobFindings, NEEDS_ROW};
 use sekali_status::incidents::fills::FilledEvents;
 use serde::{Deserialize, Serialize};
 
+use super::kinds;
 use crate::api::envelope::FetchedObject;
 
 /// What a run is doing.
@@ -219,6 +221,9 @@ pub struct Report {
     /// The rows that still differ. It lacks those of a run that this one has continued.
     #[serde(skip)]
     pub(super) rows: DifferingRows,
+    /// The customers for whom the mirror is incomplete after this run.
+    #[serde(skip)]
+    pub(super) unwritten_customers: BTreeSet<CustomerHash>,
 }
 
 impl Report {
@@ -287,6 +292,16 @@ impl Report {
         }
     }
 
+    /// Notes the entity of an object that has failed before it had a row, so that a webhook which
+    /// writes its row can end that problem.
+    pub(super) fn note_unusable(&mut self, difference: &Difference, read: &FetchedObject) {
+        if let Some(row) = kinds::effects_of(&read.kind).find_map(|effect| effect.any_row()) {
+            let cause = cause(difference.place(), None, difference.kind);
+            let place = (row.write.table(), None);
+            self.rows.add(cause, place, (&read.tenant, &read.id));
+        }
+    }
+
     pub(super) fn skip(&mut self, place: &str, why: &str) {
         *self.skipped.entry(format!("{place}: {why}")).or_default() += 1;
     }
@@ -349,4 +364,10 @@ fn cause(place: &str, column: Option<&str>, kind: DifferenceKind) -> String {
         Some(column) => format!("{place}.{column}: {kind}"),
         None => format!("{place}: {kind}"),
     }
+}
+
+/// Returns whether a [`cause`] is about this place, or one of its columns.
+pub(super) fn is_about(cause: &str, place: &str) -> bool {
+    let rest = cause.strip_prefix(place);
+    rest.is_some_and(|rest| rest.starts_with([':', '.']))
 }

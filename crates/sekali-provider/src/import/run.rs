@@ -194,6 +194,7 @@ pub(super) async fn run(
         run.report_lost_events().await?;
     }
     run.state.report.requests += run.requests.load(Ordering::Relaxed);
+    run.state.report.unwritten_customers = run.state.unwritten_customers;
     Ok(run.state.report)
 }
 

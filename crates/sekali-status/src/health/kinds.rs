@@ -917,7 +917,11 @@ problems! {
             would repair. If you correct rows yourself, run that command again, which updates the \
             problem at once.\n\n\
             If the differences are intended, narrow the schedule with `import.columns`, or run \
-            `sekali sources dismiss SOURCE rows_differ`.",
+            `sekali sources dismiss SOURCE rows_differ`.\n\n\
+            If the first import could not write an object to the mirror, the handlers of that \
+            object's customer wait until its row is written. Correct the object at the provider, \
+            or the effect, and run `sekali import SOURCE --yes`. A dismissal also ends the wait, \
+            but the handlers then see a mirror that lacks the row.",
         rule: "The problem begins if rows still differ after a scheduled run. A row stops counting \
             within a minute after an event has written it.\n\n\
             After a dismissal, the problem returns if another column differs, or if more rows \

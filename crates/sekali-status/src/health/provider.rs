@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use sekali_db::Store;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::FirstImport;
+use sekali_engine::store::{FirstImport, ReadHeldCustomers};
 use sekali_model::text::{counted, shell_word};
 use sekali_sources::objects::FetchRules;
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::findings::unhandled::{ReadUnhandled, UnhandledObject};
 use crate::findings::{JobFindings, NEEDS_ROW, NO_ROW_ADVICE, ProviderJob, ReadFindings};
-use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
+use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed};
 
 /// The most causes or ids that a problem names.
 const MAX_NAMED: usize = 10;
@@ -28,6 +28,9 @@ pub(super) struct ProviderFacts<'s> {
     dismissed: Dismissals,
     unhandled: Vec<UnhandledObject>,
     notices: NoticeCounts,
+    /// The number of customers whose messages are held, because the mirror lacks one of their
+    /// objects.
+    held_customers: usize,
 }
 
 /// For each detail code among a source's newest events, the number of those events and the time of
@@ -47,9 +50,14 @@ pub(super) async fn read<'s>(
             dismissed,
             unhandled: Vec::new(),
             notices: NoticeCounts::new(),
+            held_customers: 0,
         };
 
         if let Some(built) = &source.built {
+            if built.imports_to_handlers {
+                let held = store.read(ReadHeldCustomers(built.id.clone())).await?;
+                facts.held_customers = held.len();
+            }
             if !built.objects.objects.is_empty() {
                 facts.unhandled = store.read(ReadUnhandled(built.id.clone())).await?;
             }
@@ -116,11 +124,7 @@ impl ProviderFacts<'_> {
         // The import jobs are reported together, as one problem.
         let mut rows = JobFindings::default();
         for (job, found) in &self.jobs {
-            let mut open = found.causes.clone();
-            open.retain(|cause, count| {
-                let since = found.since.get(cause).copied();
-                !is_dismissed(&self.dismissed, cause, *count, since)
-            });
+            let open = found.open_causes(&self.dismissed);
 
             // If the endpoint check is the only job, the API key is meant for the event log, and
             // need not be allowed to read endpoints. So only `doctor` shows the check's note.
@@ -161,7 +165,7 @@ impl ProviderFacts<'_> {
             .iter()
             .take(MAX_NAMED)
             .map(|(cause, count)| format!("{cause} ({count})"));
-        let text = format!(
+        let mut text = format!(
             "rows of source {id} differ from its provider's objects: {}",
             Vec::from_iter(named).join(", ")
         );
@@ -176,6 +180,11 @@ impl ProviderFacts<'_> {
         );
         if rows.causes.keys().any(|cause| cause.ends_with(NEEDS_ROW)) {
             advice = format!("{advice}. {NO_ROW_ADVICE}");
+        }
+        if self.held_customers > 0 {
+            let customers = counted(self.held_customers as u64, "customer");
+            text = format!("{text}. The handlers of {customers} are waiting for these rows");
+            advice = format!("{advice}. A dismissal lets those handlers run without the rows");
         }
         findings.extend(self.report(ProblemKind::RowsDiffer, rows.causes, rows.at, text, &advice));
         findings

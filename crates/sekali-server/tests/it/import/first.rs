@@ -13,6 +13,7 @@ use crate::support::{
 
 on_each_store! {
     handlers_wait_for_an_import_after_the_first_webhook;
+    an_object_that_cannot_be_written_holds_only_its_own_customer;
 }
 
 on_each_server! {
@@ -210,18 +211,78 @@ fn without_import_write_the_first_import_writes_only_the_mirror() {
     shop.wait_for_status("people: missing (3)");
 }
 
-#[test]
-fn a_row_that_cannot_be_written_keeps_the_handlers_waiting_until_an_import_by_hand_is_complete() {
-    let store = TestStore::sqlite();
-    let shop = Mirrored::start(&store, "");
-    store.run("create trigger refuse before insert on stripe_subscriptions when new.id = 'sub_2' begin select raise(abort, 'refused'); end");
+/// Starts a shop whose first import cannot write `sub_2` and `sub_3`.
+/// `cus_2` also has `sub_old`, from which alone a handler would derive a wrong plan.
+fn with_two_unwritable_rows(store: &TestStore) -> Mirrored<'_> {
+    let shop = Mirrored::start(store, "");
+    let ended = json!({ "object": "subscription", "id": "sub_old", "customer": "cus_2", "created": 1, "status": "canceled" });
+    shop.stripe.account().add(ended);
+    // One object cannot even become an event, and the other does not fit its row.
+    shop.change("sub_2", "status", "a\0b");
+    shop.change("sub_3", "cancel_at_period_end", "perhaps");
+    if store.url.starts_with("sqlite") {
+        store.run("create trigger refuse before insert on stripe_subscriptions when new.cancel_at_period_end = 'perhaps' begin select raise(abort, 'refused'); end");
+    }
+
     shop.cancel("sub_1");
-    shop.wait_for_status("1 row of the mirror could not be written");
+    shop.wait_for_calls("sub_1");
+    shop.wait_for_status("The handlers of 2 customers are waiting for these rows");
+    shop.wait_until_held(1);
+    shop
+}
+
+fn an_object_that_cannot_be_written_holds_only_its_own_customer(store: &TestStore) {
+    let mut shop = with_two_unwritable_rows(store);
+    assert!(!shop.status().contains("import_failed"));
+
+    // The hold survives a restart, and also applies to the customer's webhooks.
+    shop.shop.shop.server.kill9();
+    shop.shop.shop.server.restart();
+    shop.announce("customer.updated", "cus_3", json!({}));
+    shop.announce("customer.updated", "cus_1", json!({}));
+    shop.wait_for_calls("cus_1 sub_1");
     shop.wait_until_held(2);
 
-    store.run("drop trigger refuse");
-    shop.succeeds("import shop --yes");
-    shop.wait_for_calls("sub_1 sub_2! sub_3!");
+    shop.change("sub_2", "status", "active");
+    assert_has(&shop.refusal("--yes"), "sub_3");
+    shop.wait_for_calls("cus_1 sub_1 sub_2! sub_old!");
+    shop.wait_for_status("The handlers of 1 customer are waiting");
+    shop.wait_until_held(1);
+
+    shop.succeeds("sources dismiss shop rows_differ");
+    shop.wait_for_calls("cus_1 cus_3 sub_1 sub_2! sub_old!");
+}
+
+#[test]
+fn webhooks_that_write_the_rows_release_their_customers() {
+    let store = TestStore::sqlite();
+    let shop = with_two_unwritable_rows(&store);
+    shop.edit_config("[alerts]", "[alerts]\nevery = '1s'");
+    shop.server.reload();
+    for id in ["sub_2", "sub_3"] {
+        let fields = json!({ "status": "active", "cancel_at_period_end": false });
+        let mut event = shop
+            .stripe
+            .change("customer.subscription.updated", id, &fields, 0);
+        event["data"]["previous_attributes"] = json!({});
+        shop.deliver(&event);
+    }
+    shop.wait_for_calls("sub_1 sub_2 sub_3 sub_old!");
+}
+
+#[test]
+fn if_the_rows_of_too_many_customers_fail_all_handlers_wait_for_another_import() {
+    let store = TestStore::sqlite();
+    let shop = Mirrored::start(&store, "");
+    for number in 4..=504 {
+        let mut account = shop.stripe.account();
+        account.add_customer(number, 1);
+        account.object(&format!("sub_{number}"))["status"] = json!("a\0b");
+    }
+    shop.cancel("sub_1");
+    shop.wait_for_status("rows of more than 500 customers could not be written");
+    shop.wait_until_held(3);
+    assert_eq!(shop.calls(), "");
 }
 
 #[test]
