@@ -26,10 +26,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use crate::queue::claims::{
-    ERROR_BACKOFF, HandedMessages, LeasedJob, QueueConsumer, SlotGuard, SourceQueue,
+    ERROR_BACKOFF, HandedMessages, LeasedJob, QueueConsumer, SlotGuard, SourceQueue, lock_leases,
 };
 use crate::queue::wake::WakeSignal;
-use crate::store::{LeasedMessage, Leases, PausedDestinations, ReadMessages, SettledMessage};
+use crate::store::{
+    LeasedMessage, Leases, PausedDestinations, ReadMessages, SettledMessage, is_imported,
+};
 
 mod chains;
 mod health;
@@ -121,6 +123,29 @@ pub(crate) fn destination_queues(
         .map(|destination| queue(destination.id.clone(), destination.concurrency))
         .chain(retired)
         .collect()
+}
+
+/// Leaves out the retries of imported objects if their destination has a backlog, and gives them
+/// low priority. Returns the other messages.
+///
+/// Retries are claimed before new messages. So if a handler fails or waits for a whole import, live
+/// events would wait for each round of its retries.
+fn give_way_to_backlog(
+    mut messages: Vec<LeasedMessage>,
+    leases: &mut Leases,
+) -> Vec<LeasedMessage> {
+    // A message that may have crashed a node has to use up its attempt.
+    if leases.is_takeover {
+        return messages;
+    }
+    messages.retain(|message| {
+        let mut backlogged = leases.backlogged_sources.iter();
+        let has_backlog = backlogged.any(|id| **id == message.destination);
+        let gives_way =
+            has_backlog && is_imported(&message.headers) && leases.lower_priority(message.seq);
+        !gives_way
+    });
+    messages
 }
 
 /// The result of trying to send one message.
@@ -288,7 +313,10 @@ impl Relay {
         let new_query = |leases| self.read_messages(leases);
         let (messages_by_destination, is_all_read) =
             match self.claims.read_leased(&leases, new_query).await {
-                Ok(rows) => (by_destination(rows.leased), rows.unseen.is_empty()),
+                Ok(rows) => {
+                    let messages = give_way_to_backlog(rows.leased, &mut lock_leases(&leases));
+                    (by_destination(messages), rows.unseen.is_empty())
+                }
                 Err(error) => {
                     self.claims.store_failed("read messages", &error);
                     (HashMap::new(), false)

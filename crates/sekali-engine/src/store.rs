@@ -48,6 +48,7 @@ mod handshakes;
 mod held;
 mod inbox;
 mod leases;
+mod low_priority;
 mod next_due;
 pub mod origins;
 pub mod outbox;
@@ -97,6 +98,8 @@ pub use handshakes::{HandshakeOutcome, NoteHandshake};
 pub(crate) use held::{CheckedEffect, ReadCheckedEffects, RecordCheckedEffects, wake_held};
 pub use inbox::{AdmissionResult, Admit, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
+pub use low_priority::LOW_PRIORITY_MS;
+pub(crate) use low_priority::is_imported;
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     HandledState, LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages,

@@ -19,6 +19,7 @@ use sekali_db::{Conn, Transaction};
 
 use super::chunks::{FreeChunk, Lease};
 use super::leases::{LeaseDeadline, Leases, QueuePlace};
+use super::low_priority::LOW_PRIORITY_MS;
 use super::queue::{EVENTS, MESSAGES, QueueTables};
 use super::scheduled::ScheduledRow;
 use super::share::{FairShare, QueueHead};
@@ -88,17 +89,31 @@ impl Transaction for ClaimDueWork {
 struct ClaimableRows {
     scheduled: Vec<ScheduledRow>,
     chunks: Vec<FreeChunk>,
+    /// Whether the source also has rows of low priority, which this claim leaves for a later one.
+    has_rows_for_later: bool,
 }
 
 impl ClaimableRows {
+    /// Adds the rows of low priority if the source has no others.
+    ///
+    /// They never fill up a claim, because a claim's messages are sent oldest first.
+    fn add_low_priority(&mut self, rows: Vec<ScheduledRow>) {
+        if self.row_count() == 0 {
+            self.scheduled = rows;
+        } else {
+            self.has_rows_for_later = !rows.is_empty();
+        }
+    }
+
     fn row_count(&self) -> usize {
         self.scheduled.len() + self.chunks.len()
     }
 
-    /// Returns whether a query hit its limit, so that the source may have more rows than these.
-    fn hit_limit(&self, share: &FairShare) -> bool {
+    /// Returns whether the source may have more rows than these, as when a query hit its limit.
+    fn may_have_more(&self, share: &FairShare) -> bool {
         let is_full = |len: usize, limit: i64| i64::try_from(len).is_ok_and(|len| len >= limit);
-        is_full(self.chunks.len(), share.chunk_limit())
+        self.has_rows_for_later
+            || is_full(self.chunks.len(), share.chunk_limit())
             || is_full(self.scheduled.len(), share.limit())
     }
 }
@@ -134,8 +149,14 @@ impl ClaimDueWork {
             .map(|_| ClaimableRows::default())
             .collect();
 
-        for (index, row) in scheduled.lock_due(conn, &self.shares, now_ms).await? {
-            claimable[index].scheduled.push(row);
+        let mut low_priority = Vec::from_iter(self.shares.iter().map(|_| Vec::new()));
+        let due = scheduled.lock_due(conn, &self.shares, now_ms, self.queue.has_low_priority);
+        for (index, row) in due.await? {
+            if row.due_at_ms == LOW_PRIORITY_MS {
+                low_priority[index].push(row);
+            } else {
+                claimable[index].scheduled.push(row);
+            }
         }
 
         let sources = self
@@ -144,6 +165,10 @@ impl ClaimDueWork {
             .map(|share| (&share.source, share.from.chunk_id, share.chunk_limit()));
         for (index, chunk) in chunks.lock_free(conn, sources, now_ms).await? {
             claimable[index].chunks.push(chunk);
+        }
+
+        for (rows, low_priority) in claimable.iter_mut().zip(low_priority) {
+            rows.add_low_priority(low_priority);
         }
         Ok(claimable)
     }
@@ -184,7 +209,7 @@ impl ClaimDueWork {
         }
 
         for ((cursor, rows), share) in cursors.iter().zip(claimable).zip(&self.shares) {
-            if cursor.has_more() || rows.hit_limit(share) {
+            if cursor.has_more() || rows.may_have_more(share) {
                 selection.backlogged_sources.push(share.source.clone());
             }
         }
@@ -374,6 +399,8 @@ impl ReleaseLeases {
     /// Example: event 7 was due at 10:00:00, and event 9 is still due at 10:00:05. Event 7 becomes
     /// due at 10:00:05 too. It still runs first, because rows with the same due time are claimed in
     /// the order of `seq`.
+    ///
+    /// A row of low priority stays one. No mark applies to those.
     async fn due_times(&self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<(i64, i64)>> {
         let Leases {
             scheduled,
@@ -382,7 +409,8 @@ impl ReleaseLeases {
         } = &self.leases;
 
         let mut earliest_by_source = BTreeMap::<&Arc<str>, i64>::new();
-        for place in scheduled.iter().filter_map(|seq| queue_places.get(seq)) {
+        let places = scheduled.iter().filter_map(|seq| queue_places.get(seq));
+        for place in places.filter(|place| place.due_at_ms != LOW_PRIORITY_MS) {
             let earliest_ms = earliest_by_source
                 .entry(&place.source)
                 .or_insert(place.due_at_ms);
@@ -401,14 +429,20 @@ impl ReleaseLeases {
                 },
             })
             .collect();
-        let next_rows = self.queue.scheduled.lock_due(conn, &shares, now_ms).await?;
+        let next_rows = self
+            .queue
+            .scheduled
+            .lock_due(conn, &shares, now_ms, false)
+            .await?;
         let next_due_by_source: HashMap<&Arc<str>, i64> = next_rows
             .iter()
             .map(|(index, row)| (&shares[*index].source, row.due_at_ms))
             .collect();
 
         let new_due_at_ms = |seq: &i64| {
-            if let Some(place) = queue_places.get(seq)
+            if self.leases.has_low_priority(*seq) {
+                LOW_PRIORITY_MS
+            } else if let Some(place) = queue_places.get(seq)
                 && let Some(next_due_ms) = next_due_by_source.get(&place.source)
             {
                 place.due_at_ms.max(*next_due_ms)
@@ -547,8 +581,8 @@ mod tests {
                 is_expired: false,
             };
             claimable.push(ClaimableRows {
-                scheduled: Vec::new(),
                 chunks: vec![chunk],
+                ..ClaimableRows::default()
             });
         }
         let claim = ClaimDueWork {

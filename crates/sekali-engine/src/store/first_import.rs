@@ -18,10 +18,12 @@ use std::sync::Arc;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Update, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
+use sekali_model::facts::AllowedEffects;
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::limits::NEVER_MS;
 use serde::{Deserialize, Serialize};
 
+use super::low_priority::LOW_PRIORITY_MS;
 use super::outbox::wake_seqs;
 
 /// How many messages one transaction wakes.
@@ -221,7 +223,8 @@ impl Transaction for MarkHeld {
     }
 }
 
-/// Makes the messages due that were held for a source's first import, oldest first.
+/// Makes the messages due that were held for a source's first import, oldest first. Those of live
+/// events go ahead, and those of imported objects get low priority.
 /// Returns how many there were.
 pub(crate) async fn wake_held_messages(
     store: &Store,
@@ -233,10 +236,23 @@ pub(crate) async fn wake_held_messages(
         source: source.to_owned(),
     };
     let held = store.read(read).await?;
-    for seqs in held.chunks(WAKE_LEN) {
-        store.write(WakeMessages(seqs.to_vec())).await?;
+    for same_priority in held.chunk_by(|a, b| a.is_imported == b.is_imported) {
+        for messages in same_priority.chunks(WAKE_LEN) {
+            let wake = WakeMessages {
+                seqs: messages.iter().map(|message| message.seq).collect(),
+                has_low_priority: messages[0].is_imported,
+            };
+            store.write(wake).await?;
+        }
     }
     Ok(held.len())
+}
+
+/// The order of the fields is the order in which messages are woken.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HeldMessage {
+    is_imported: bool,
+    seq: i64,
 }
 
 struct ReadHeldMessages {
@@ -245,31 +261,46 @@ struct ReadHeldMessages {
 }
 
 impl Transaction for ReadHeldMessages {
-    type Output = Vec<i64>;
+    type Output = Vec<HeldMessage>;
     const STEP: &'static str = "find the messages that wait for the first import";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
-        const HELD: &str = "select seq from webhook_outbox where destination = ? and next_attempt_at < ? \
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<HeldMessage>> {
+        const HELD: &str = "select seq, (select i.allowed_effects from webhook_inbox i where i.seq = inbox_seq) as allowed_effects \
+            from webhook_outbox where destination = ? and next_attempt_at < ? \
             and processing_status = 'received' and status_reason = 'waiting_for_message' and held_for = ?";
         let values = [
             Value::Text(&self.destination),
             NEVER_MS.into(),
             Value::Text(&self.source),
         ];
-        let mut seqs: Vec<i64> = conn.query_column(HELD, &values).await.step(Self::STEP)?;
-        seqs.sort_unstable();
-        Ok(seqs)
+        let held = conn.query(HELD, &values, |row| {
+            let allowed: Option<AllowedEffects> = row.get("allowed_effects")?;
+            Ok(HeldMessage {
+                is_imported: allowed == Some(AllowedEffects::RowsAndLatest),
+                seq: row.get("seq")?,
+            })
+        });
+        let mut held = held.await.step(Self::STEP)?;
+        held.sort_unstable();
+        Ok(held)
     }
 }
 
-struct WakeMessages(Vec<i64>);
+struct WakeMessages {
+    seqs: Vec<i64>,
+    has_low_priority: bool,
+}
 
 impl Transaction for WakeMessages {
     type Output = ();
     const STEP: &'static str = "wake the messages that wait for the first import";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now_ms = conn.now_ms().await.step(Self::STEP)?;
-        wake_seqs(conn, self.0.iter().copied(), now_ms).await
+        let due_at_ms = if self.has_low_priority {
+            LOW_PRIORITY_MS
+        } else {
+            conn.now_ms().await.step(Self::STEP)?
+        };
+        wake_seqs(conn, self.seqs.iter().copied(), due_at_ms).await
     }
 }

@@ -19,6 +19,7 @@ use sekali_model::private::Private;
 use sekali_model::reason::Status;
 
 use super::chunks::ChunkRemainder;
+use super::low_priority::LOW_PRIORITY_MS;
 use super::payloads::StoredBody;
 use super::timeout::WORKER_TIMEOUT;
 use super::{answers, replayed};
@@ -138,6 +139,21 @@ impl Leases {
         } else {
             None
         }
+    }
+
+    /// Returns whether a scheduled row has low priority.
+    pub(crate) fn has_low_priority(&self, seq: i64) -> bool {
+        let place = self.queue_places.get(&seq);
+        place.is_some_and(|place| place.due_at_ms == LOW_PRIORITY_MS)
+    }
+
+    /// Gives a scheduled row low priority, from when its lease is released.
+    /// Returns `false` if it has that already, or is not scheduled.
+    pub(crate) fn lower_priority(&mut self, seq: i64) -> bool {
+        let place = self.queue_places.get_mut(&seq);
+        place.is_some_and(|place| {
+            std::mem::replace(&mut place.due_at_ms, LOW_PRIORITY_MS) != LOW_PRIORITY_MS
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {

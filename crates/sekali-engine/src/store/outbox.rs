@@ -23,6 +23,7 @@ use sekali_model::reason::{Reason, Status};
 
 use super::chunks::{EncodedChunk, NewChunk};
 use super::leases::{LeasedRows, Leases, is_still_leased, read_leased};
+use super::low_priority::LOW_PRIORITY_MS;
 use super::past::find_event;
 use super::payloads::StoredBody;
 use super::queue::MESSAGES;
@@ -68,6 +69,8 @@ pub(crate) struct NewMessage<'m> {
     /// The event's position for an application's handlers.
     /// `None` if the message goes to another kind of destination.
     pub(crate) handler_position: Option<&'m HandlerPosition>,
+    /// Whether it is sent after all others. Such a message is scheduled, and is in no chunk.
+    pub(crate) has_low_priority: bool,
 }
 
 /// Inserts messages. MySQL does not report new rows, so there `lease_holder` gets a random tag by
@@ -114,7 +117,7 @@ impl WrittenMessages<'_> {
     /// database.
     ///
     /// `event` is the message's event as it is stored, and `body` is that event's body.
-    /// Returns `None` if the message cannot be sent.
+    /// Returns `None` if the message is in no chunk.
     pub(crate) fn leased(
         &self,
         index: usize,
@@ -124,7 +127,7 @@ impl WrittenMessages<'_> {
     ) -> Option<LeasedMessage> {
         let (seq, nonce) = self.rows.get(index)?;
         let seq = (*seq)?;
-        if message.problem.is_some() {
+        if message.problem.is_some() || message.has_low_priority {
             return None;
         }
 
@@ -191,7 +194,7 @@ pub(crate) async fn write_messages<'m>(
             continue;
         };
         // A message whose transform failed is a dead letter, so it is not queued.
-        if message.problem.is_some() {
+        if message.problem.is_some() || message.has_low_priority {
             continue;
         }
 
@@ -249,6 +252,8 @@ async fn insert(
             status = Status::DeadLetter;
             reason = Some(Reason::TransformFailed.code());
             next_attempt_at_ms = Some(NEVER_MS);
+        } else if message.has_low_priority {
+            next_attempt_at_ms = Some(LOW_PRIORITY_MS);
         }
 
         // The column `latest_only` is 1 or null.

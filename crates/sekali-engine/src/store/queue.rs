@@ -11,6 +11,8 @@ pub(crate) struct QueueTables {
     pub(crate) consumer_name: &'static str,
     /// Name of the claim step, used in errors and metrics.
     pub(crate) claim_step: &'static str,
+    /// Whether its rows can have [low priority](super::low_priority).
+    pub(super) has_low_priority: bool,
     pub(super) chunks: &'static chunks::ChunkTable,
     pub(super) scheduled: &'static scheduled::ScheduledTable,
 }
@@ -19,6 +21,7 @@ pub(crate) struct QueueTables {
 pub(crate) static EVENTS: QueueTables = QueueTables {
     consumer_name: "worker",
     claim_step: "claim events",
+    has_low_priority: false,
     chunks: &chunks::OF_EVENTS,
     scheduled: &scheduled::OF_EVENTS,
 };
@@ -27,6 +30,7 @@ pub(crate) static EVENTS: QueueTables = QueueTables {
 pub(crate) static MESSAGES: QueueTables = QueueTables {
     consumer_name: "relay",
     claim_step: "claim messages",
+    has_low_priority: true,
     chunks: &chunks::OF_MESSAGES,
     scheduled: &scheduled::OF_MESSAGES,
 };

@@ -14,6 +14,7 @@ use sekali_db::{Conn, Value};
 use sekali_model::reason::Status;
 
 use super::chunks::{FreeChunk, Lease};
+use super::low_priority::LOW_PRIORITY_MS;
 use super::share::{FairShare, QueueHead};
 
 mod table;
@@ -33,11 +34,15 @@ pub(super) struct ScheduledRow {
 impl ScheduledTable {
     /// Locks the earliest due events of each source.
     /// Returns each event with its source's index in `shares`.
+    ///
+    /// `with_low_priority` also locks each source's first rows of low priority, in the same
+    /// statement.
     pub(super) async fn lock_due(
         &'static self,
         conn: &mut Conn<'_>,
         shares: &[FairShare],
         now_ms: i64,
+        with_low_priority: bool,
     ) -> Result<Vec<(usize, ScheduledRow)>> {
         let mut rows = ValueRows::with_capacity(4, shares.len());
         for share in shares {
@@ -48,6 +53,12 @@ impl ScheduledTable {
                 share.from.due_at_ms.into(),
             ]);
         }
+        if with_low_priority {
+            let at = Value::from(LOW_PRIORITY_MS);
+            for share in shares {
+                rows.push([Value::Text(&share.source), at, share.limit().into(), at]);
+            }
+        }
 
         let due = conn.select_all(&self.lock_due, &rows, |index, row| {
             let scheduled = ScheduledRow {
@@ -57,7 +68,7 @@ impl ScheduledTable {
                 bytes: row.get::<Option<i64>>("bytes")?.unwrap_or(0),
                 due_at_ms: row.get("next_attempt_at")?,
             };
-            Ok((index, scheduled))
+            Ok((index % shares.len(), scheduled))
         });
         due.await.step("look for events that are due")
     }

@@ -68,7 +68,7 @@ const QUEUED_MESSAGES: &str = "select destination as subject, cast(sum(events) a
 /// A message that is held for a first import has no age.
 /// It may rightly wait for days, until the source's first webhook.
 const SCHEDULED_MESSAGES: &str = "select destination as subject, count(*) as total, \
-    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at \
+    min(case when status_reason in ('redriven', 'replayed') and next_attempt_at >= 0 then next_attempt_at \
     when status_reason = 'waiting_for_message' and held_for is not null then null else created_at end) as at_ms \
     from webhook_outbox \
     where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing') group by destination";

@@ -159,7 +159,8 @@ impl Transaction for ReadDestinationAttempts {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<DestinationAttempts> {
         const ENDS: &str = "select \
             (select received_at from webhook_outbox_parcels where destination = ? order by id limit 1) as queued_at, \
-            (select next_attempt_at from webhook_outbox where destination = ? and next_attempt_at is not null \
+            (select case when next_attempt_at < 0 then created_at else next_attempt_at end \
+             from webhook_outbox where destination = ? and next_attempt_at is not null \
              and processing_status <> 'processing' and coalesce(status_reason, '') <> 'waiting_for_message' \
              order by next_attempt_at limit 1) as scheduled_at, \
             (select max(id) from webhook_outbox_attempts) as last_attempt_id, \

@@ -2,6 +2,7 @@
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
+use sekali_engine::store::LOW_PRIORITY_MS;
 use sekali_engine::store::details;
 use sekali_engine::store::outbox::message_id;
 use sekali_engine::store::scan::ids::prefix_upper_bound;
@@ -76,7 +77,7 @@ fn message_row(row: &NamedRow<'_>) -> Result<MessageRow, DbError> {
         processed_at: row.get("processed_at")?,
         next_attempt_at: row
             .get::<Option<i64>>("next_attempt_at")?
-            .filter(|at| *at < NEVER_MS),
+            .filter(|at| *at < NEVER_MS && *at != LOW_PRIORITY_MS),
     })
 }
 
@@ -208,7 +209,7 @@ impl Transaction for ListMessages {
         let (from, to) = if self.dead {
             (NEVER_MS, NEVER_MS)
         } else {
-            (0, NEVER_MS - 1)
+            (LOW_PRIORITY_MS, NEVER_MS - 1)
         };
         let values = [
             Value::Text(&self.destination),

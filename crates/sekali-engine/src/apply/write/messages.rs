@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use crate::apply::prepare::{MatchedEvent, is_first_attempt, prepare_stored};
 use crate::store::{
     EventSummary, LeasedMessage, NewMessage, PastAttempt, WrittenMessages, has_message,
-    read_attempts,
+    is_imported, read_attempts,
 };
 
 /// A message that is not yet in the outbox.
@@ -348,6 +348,11 @@ impl<'e> PendingMessage<'e> {
             is_stale: self.is_stale,
             problem: planned.problem.as_deref(),
             handler_position: placed,
+            // The import wakes the relays for these messages. It would not for those of a replay.
+            has_low_priority: placed.is_some()
+                && self.has_derived_id
+                && is_first_attempt(event)
+                && is_imported(&event.headers),
         }
     }
 

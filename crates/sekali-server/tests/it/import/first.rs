@@ -14,6 +14,7 @@ use crate::support::{
 on_each_store! {
     handlers_wait_for_an_import_after_the_first_webhook;
     an_object_that_cannot_be_written_holds_only_its_own_customer;
+    live_events_go_ahead_of_imported_objects;
 }
 
 on_each_server! {
@@ -283,6 +284,58 @@ fn if_the_rows_of_too_many_customers_fail_all_handlers_wait_for_another_import()
     shop.wait_for_status("rows of more than 500 customers could not be written");
     shop.wait_until_held(3);
     assert_eq!(shop.calls(), "");
+}
+
+fn live_events_go_ahead_of_imported_objects(store: &TestStore) {
+    const OBJECTS: usize = 40;
+    let shop = Mirrored::start(store, "");
+    for number in 4..=OBJECTS {
+        shop.stripe.account().add_customer(number, 1);
+    }
+    // The application takes one request at a time. After a reload, claims begin with one message.
+    shop.edit_config("kind = 'app'", "kind = 'app'\nconcurrency = 1");
+    shop.server.reload();
+
+    // Waits for all messages, and returns how many imported objects came before the last webhook.
+    let sent_before_webhook = || {
+        eventually("the messages are sent", || {
+            shop.count("webhook_outbox where processing_status <> 'processed'") == 0
+        });
+        let asked = shop.application.asked();
+        let last_round = asked[asked.len() - OBJECTS - 1..].iter();
+        let heads = last_round.map(|request| head_of(&request["body"]));
+        heads.take_while(|head| head["action"] == "import").count()
+    };
+
+    shop.import("--yes", &["40 written"]);
+    shop.wait_until_held(OBJECTS);
+    shop.announce("customer.updated", "cus_1", json!({}));
+    let mut counts = vec![sent_before_webhook()];
+
+    for (status, are_retries) in [("past_due", false), ("unpaid", true)] {
+        shop.succeeds("destinations pause app");
+        shop.server.reload();
+        for number in 1..=OBJECTS {
+            shop.change(&format!("sub_{number}"), "status", status);
+        }
+        shop.import("--yes", &["40 written"]);
+        if are_retries {
+            store.run(
+                "update webhook_outbox set processing_status = 'failed', attempts = 1, next_attempt_at = created_at \
+                 where processing_status = 'received'",
+            );
+        }
+        shop.announce("customer.updated", "cus_1", json!({}));
+        shop.server.reload();
+        shop.succeeds("destinations resume app");
+        counts.push(sent_before_webhook());
+    }
+
+    // Several claims run at once, so a few objects may reach the application first.
+    assert!(
+        counts.iter().all(|count| *count < OBJECTS / 2),
+        "{counts:?}"
+    );
 }
 
 #[test]
