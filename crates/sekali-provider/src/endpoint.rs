@@ -4,6 +4,7 @@
 //! Tools that register endpoints have been known to delete those of other applications.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use sekali_sources::objects::{CustomerReads, EndpointsApi, FetchRules};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_status::health::set_to_test;
+use sekali_status::watch::event_types::ReadDismissed;
 use sekali_verify::Environment;
 use serde_json::value::RawValue;
 
@@ -31,6 +33,24 @@ use crate::api::state::{FinishRun, RunLease, RunStart};
 /// The longest time between two checks. An endpoint rarely changes, and reads cost quota, so one
 /// without problems is checked only at every tenth scheduled run, or after this time.
 const LONGEST_PAUSE: Duration = Duration::from_hours(1);
+
+/// The bounds of the time between two checks while `status` reports the endpoint.
+///
+/// An operator who corrects the endpoint wants to see the problem end. But reads cost quota, and a
+/// problem may be ignored for weeks. So the pause is a hundredth of the problem's age, within these
+/// bounds. That makes about 600 reads on the first day, and 288 on each later one.
+const RECHECK_PAUSE: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_mins(5);
+
+/// Returns the time between two checks, if a schedule's runs are `every` apart.
+/// `problem_age` is that of the newest problem that is not dismissed.
+fn pause_between_checks(every: Duration, problem_age: Option<Duration>) -> Duration {
+    match problem_age {
+        Some(age) => (age / 100)
+            .clamp(*RECHECK_PAUSE.start(), *RECHECK_PAUSE.end())
+            .min(every),
+        None => every.saturating_mul(10).min(LONGEST_PAUSE),
+    }
+}
 
 /// The check of one source's endpoint.
 pub struct EndpointCheck {
@@ -116,45 +136,79 @@ impl EndpointCheck {
             .map(drop)
     }
 
+    /// Checks the endpoint now, if the last check found a problem.
+    ///
+    /// The commands that catch up on missed events call this, since they end a problem's remedy.
+    pub async fn recheck(&self, store: &Store) -> Result<()> {
+        let key = ProviderJob::Endpoint.key(&self.source.id);
+        let last = store.read(ReadFindings(key)).await?;
+        if last.causes.is_empty() {
+            return Ok(());
+        }
+        self.run_and_record(store, last).await
+    }
+
     /// Checks the endpoint at the pace of a schedule whose runs are `every` apart, taking turns
     /// with other nodes. Never returns.
     pub async fn run_on_schedule(&self, store: &Store, every: Duration) {
-        let every = every.min(LONGEST_PAUSE);
+        // `doctor` or another node may find a problem while this one sleeps.
+        let longest_sleep = every.min(*RECHECK_PAUSE.end());
         loop {
-            if let Err(error) = self.run_if_due(store, every).await {
+            let wait = self.run_if_due(store, every).await.unwrap_or_else(|error| {
                 tracing::warn!(target: "sekali::endpoint", event = "endpoint.failed", source = &*self.source.id, error = chain(&error), "could not check the endpoint at its provider");
-            }
-            tokio::time::sleep(every).await;
+                longest_sleep
+            });
+            tokio::time::sleep(wait.min(longest_sleep)).await;
         }
     }
 
-    async fn run_if_due(&self, store: &Store, every: Duration) -> Result<()> {
+    /// Returns how long to wait before the next try.
+    async fn run_if_due(&self, store: &Store, every: Duration) -> Result<Duration> {
         let lease = RunLease::new(ProviderJob::Endpoint.key(&self.source.id));
         let last = store.read(ReadFindings(lease.source.clone())).await?;
-        let pause = if last.causes.is_empty() {
-            (every * 10).min(LONGEST_PAUSE)
-        } else {
-            every
+        let pause = pause_between_checks(every, self.problem_age(store, &last).await?);
+        let leased = match lease.take(store, &self.api.host, pause).await? {
+            RunStart::Leased(leased) => leased,
+            RunStart::Wait(wait) => return Ok(wait),
         };
 
-        if let RunStart::Leased(leased) = lease.take(store, &self.api.host, pause).await? {
-            let mut findings = lease.during(store, self.run(store)).await?;
-            // If the provider did not answer, the problems that were known still count.
-            if findings.note.is_some() {
-                findings.causes = last.causes;
-            }
-            self.record(store, findings).await?;
-            store
-                .write(FinishRun {
-                    lease,
-                    checked_until: Some(leased.now_ms),
-                    sooner_by: Duration::ZERO,
-                    problem: None,
-                    checkpoint: None,
-                })
-                .await?;
+        lease
+            .during(store, self.run_and_record(store, last))
+            .await?;
+        store
+            .write(FinishRun {
+                lease,
+                checked_until: Some(leased.now_ms),
+                sooner_by: Duration::ZERO,
+                problem: None,
+                checkpoint: None,
+            })
+            .await?;
+        // The next pause depends on what this check has found.
+        Ok(*RECHECK_PAUSE.start())
+    }
+
+    /// Returns how old the newest problem that `status` reports was at the last check.
+    async fn problem_age(&self, store: &Store, last: &JobFindings) -> Result<Option<Duration>> {
+        if last.causes.is_empty() {
+            return Ok(None);
         }
-        Ok(())
+        let dismissed = store.read(ReadDismissed).await?.remove(&*self.source.id);
+        let open = last.open_causes(&dismissed.unwrap_or_default());
+        let since_ms = open
+            .keys()
+            .map(|cause| last.since.get(cause).unwrap_or(&last.at));
+        let newest_ms = since_ms.max();
+        Ok(newest_ms.map(|since_ms| Duration::from_millis(last.at.abs_diff(*since_ms))))
+    }
+
+    async fn run_and_record(&self, store: &Store, last: JobFindings) -> Result<()> {
+        let mut findings = self.run(store).await?;
+        // If the provider did not answer, the problems that were known still count.
+        if findings.note.is_some() {
+            findings.causes = last.causes;
+        }
+        self.record(store, findings).await
     }
 
     /// Reads the provider's endpoints.
@@ -476,5 +530,20 @@ impl EndpointCheck {
         } else {
             format!("{}{pattern}", self.type_prefix)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reported_endpoint_is_checked_often_at_first_and_never_rarely() {
+        let pause_secs = |age_secs: Option<u64>| {
+            let every = Duration::from_mins(15);
+            pause_between_checks(every, age_secs.map(Duration::from_secs)).as_secs()
+        };
+        let ages = [Some(0), Some(3600), Some(30 * 86_400), None];
+        assert_eq!(ages.map(pause_secs), [10, 36, 300, 3600]);
     }
 }

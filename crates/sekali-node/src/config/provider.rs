@@ -195,6 +195,14 @@ impl ProviderSource<'_> {
         ))
     }
 
+    /// Checks the endpoint again if `status` reports it, so that a corrected one is no problem any
+    /// more. A failure is ignored, because the server's next check has the same effect.
+    pub async fn recheck_endpoint(&self, store: &Store) {
+        if let Ok(Some(check)) = self.endpoint_check() {
+            let _ = check.recheck(store).await;
+        }
+    }
+
     /// Builds the source's schedules. If a source has none, this reads no API key.
     pub fn schedules(&self) -> anyhow::Result<Vec<ProviderSchedule>> {
         let mut schedules = Vec::new();

@@ -126,6 +126,9 @@ impl ImportArgs {
             .run(&store, input, &options, &|progress| printer.show(progress))
             .await?;
         printer.finish(&report, provider.source, &options.scope, &warnings)?;
+        if self.yes && self.file.is_none() {
+            provider.recheck_endpoint(&store).await;
+        }
 
         let reads_all =
             self.file.is_none() && !self.unfinished && options.scope == Scope::default();

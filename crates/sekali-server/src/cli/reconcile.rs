@@ -77,9 +77,9 @@ impl ReconcileArgs {
         );
 
         let config = self.config.load_for_source(Some(&self.source))?;
-        let reconciler = config
-            .provider(&config.sources()?, &self.source)?
-            .reconciler()?;
+        let sources = config.sources()?;
+        let provider = config.provider(&sources, &self.source)?;
+        let reconciler = provider.reconciler()?;
         let store = run::open_store(&config).await?;
         if self.fill {
             let until = self.until.unwrap_or_else(|| Clock::System.now_ms());
@@ -97,6 +97,9 @@ impl ReconcileArgs {
         let report = reconciler.run(&store, &self.options(), &show).await;
         drop(spinner);
         let report = report?;
+        if self.fill {
+            provider.recheck_endpoint(&store).await;
+        }
 
         for warning in report.gap.iter().chain(&report.other_version) {
             output::note(&format!("warning: {warning}"));

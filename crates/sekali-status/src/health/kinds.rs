@@ -440,7 +440,9 @@ problems! {
             at once. If Sekali does not find an endpoint that exists, check `public_url`.\n\n\
             If the setting is intended, run `sekali sources dismiss SOURCE endpoint_wrong`.",
         rule: "If the source has a schedule, the server checks the endpoint at least once an hour. \
-            The problem ends with the first check that finds no fault.",
+            While it reports the problem, it checks every ten seconds at first, and later at \
+            least every five minutes. `sekali reconcile --fill` and `sekali import --yes` check \
+            too. The problem ends with the first check that finds no fault.",
         button: Some("Dismiss"),
         dismissal: DismissalRule::Causes,
         level: DoctorLevel::OwnCheck,

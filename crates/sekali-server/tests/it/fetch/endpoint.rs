@@ -220,3 +220,35 @@ fn a_schedule_reports_a_wrong_endpoint_until_it_is_dismissed_or_mended() {
     set("url", json!("https://localhost/hooks/shop"));
     shop.wait_for_status("All is well");
 }
+
+#[test]
+fn a_corrected_endpoint_is_no_problem_long_before_the_next_scheduled_run() {
+    let store = TestStore::sqlite();
+    let shop = ApiShop::start(
+        &store,
+        "stripe",
+        &customers().replace(FETCH, "# no schedule\n"),
+    );
+    let subscribe = |types: Value| {
+        let mut endpoint = stripe_endpoint();
+        endpoint["enabled_events"] = types;
+        shop.api.set("/v1/webhook_endpoints", page(&endpoint));
+    };
+    shop.api
+        .set("/v1/events", json!({ "data": [], "has_more": false }));
+    subscribe(json!(["customer.updated"]));
+    shop.change("# no schedule", "reconcile.every = '1h'");
+    shop.wait_for_status("does not subscribe");
+
+    // The server notices the correction by itself.
+    subscribe(json!(["*"]));
+    shop.wait_for_status("All is well");
+
+    // The remedy's command notices it at once.
+    subscribe(json!(["customer.updated"]));
+    shop.succeeds("doctor");
+    let remedy = shop.remedy("reconcile");
+    subscribe(json!(["*"]));
+    shop.succeeds(&remedy);
+    shop.assert_well();
+}
