@@ -179,14 +179,14 @@ cp scripts/lint/{ruff.toml,phpmd.xml,mago.toml} "$copy"
 cp libraries/typescript/package.json "$copy/libraries/typescript"
 for framework in django fastapi express nextjs laravel php; do
     assemble "$framework" skeleton base skeleton
-    assemble "$framework" stripe base stripe plan
+    assemble "$framework" stripe base stripe rules
     assemble "$framework" midtrans base shop midtrans
     assemble "$framework" xendit base shop xendit
 done
-assemble drizzle postgresql ../nextjs/{base,plan} stripe postgresql
+assemble drizzle postgresql ../nextjs/{base,rules} stripe postgresql
 # The project's client is for PostgreSQL, so the other dialects are checked without the handlers.
-assemble drizzle mysql ../nextjs/plan mysql
-assemble drizzle sqlite ../nextjs/plan sqlite
+assemble drizzle mysql ../nextjs/rules mysql
+assemble drizzle sqlite ../nextjs/rules sqlite
 cd "$copy"
 typed_files+=$'\n'$(list apps/express)
 all_files+=$'\n'$(list apps)

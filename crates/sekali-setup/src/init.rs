@@ -25,7 +25,7 @@ use sekali_verify::Preset;
 use self::read::sample::SamplePayload;
 use self::read::sample_file;
 use self::report::trial;
-use self::write::app::Framework;
+use self::write::app::{Application, Framework};
 pub(crate) use self::write::mirror::mirror_files;
 use self::write::{add, api, deploy, environment, file};
 
@@ -151,7 +151,11 @@ impl Init {
         if self.is_bare() && path.exists() && wants_deployment {
             return self.deploy(&path);
         }
-        self.use_default_key();
+        let is_billing = Application::of(&self).is_some_and(Application::is_billing);
+        if self.mirror.is_some() || is_billing {
+            let source = self.source_id().to_owned();
+            self.use_default_key(&source);
+        }
         if self.may_ask && self.mirror.is_none() {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
@@ -230,14 +234,10 @@ impl Init {
         Ok((preset, Some(sample)))
     }
 
-    /// Gives a new mirror the usual variable for its API key, since only an import can fill it.
-    fn use_default_key(&mut self) {
-        if self.mirror.is_some() && self.api_key.is_none() {
-            self.api_key = Some(format!(
-                "env:{}",
-                file::variable(self.source_id(), "API_KEY")
-            ));
-        }
+    /// Gives a source that cannot do without the API the usual variable for its key.
+    fn use_default_key(&mut self, source: &str) {
+        let usual = format!("env:{}", file::variable(source, "API_KEY"));
+        self.api_key.get_or_insert(usual);
     }
 
     /// Returns the key with which `init` itself may call the provider.

@@ -6,12 +6,13 @@
 //! | more in an existing config file | [`add`], [`edit`] |
 //! | the effects of a table, with a mark for each open question | [`effects`], [`states`] |
 //! | the tables and effects of `--mirror` | [`mirror`] |
-//! | the handlers of `--app` | [`app`], [`repeats`] |
+//! | the handlers of `--app` | [`app`], [`customers`], [`repeats`] |
 //! | the files of `--docker` and `--systemd` | [`deploy`] |
 
 pub(crate) mod add;
 pub(crate) mod api;
 pub(crate) mod app;
+pub(crate) mod customers;
 pub(crate) mod deploy;
 pub(crate) mod edit;
 pub(crate) mod effects;

@@ -16,8 +16,9 @@ use sekali_verify::{MapRule, Preset, Revision};
 
 use super::app::{self, Application, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
+use super::file::ApiNotes;
 use super::mirror::{self, Mirror};
-use super::{api, deploy, environment, file};
+use super::{api, customers, deploy, environment, file};
 use crate::init::decide::plan::InitPlan;
 use crate::init::read::finder::Finder;
 use crate::init::read::object::Object;
@@ -36,6 +37,8 @@ struct Draft {
     added: Option<&'static Preset>,
     /// The file of `store.setup`, and the statements to append to it.
     setup: Option<(PathBuf, String)>,
+    /// Whether the source gets the billing application.
+    is_billing: bool,
 }
 
 pub(crate) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
@@ -43,12 +46,14 @@ pub(crate) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     init.preset = init
         .preset
         .or_else(|| draft.existing_source()?.preset.clone());
-    if draft.added.is_some() {
-        init.use_default_key();
+    if let Some(preset) = draft.added
+        && init.mirror.is_some()
+    {
+        init.use_default_key(preset.name);
     }
 
     match (init.app, &init.table) {
-        (Some(framework), _) => draft.add_app(&init, framework),
+        (Some(framework), _) => draft.add_app(init.clone(), framework),
         (None, None) if init.mirror.is_some() => draft.add_only_mirror(&init),
         (None, Some(table)) => draft.add_table(&init, table).await,
         (None, None) => draft.add_only_api_key(&init, None),
@@ -70,6 +75,7 @@ impl Draft {
             stored_len: text.len(),
             added: None,
             setup: None,
+            is_billing: false,
             text,
             config,
         };
@@ -128,6 +134,7 @@ impl Draft {
             writes_ids: api::writes_ids(&config, self.index),
             writes_only_mirror,
             has_handlers,
+            fetches_customers_as: None,
         })
     }
 
@@ -169,6 +176,7 @@ impl Draft {
 
         let source = api::SourceUse {
             unfinished,
+            fetches_customers_as: self.is_billing.then_some(self.source_id(init)),
             ..self.source_use(init)?
         };
         let tables = api::tables(init.find_preset()?, reference, source)?;
@@ -192,13 +200,8 @@ impl Draft {
     }
 
     /// Adds the effects of a mirror, and the statements that create its tables.
-    fn add_mirror(&mut self, init: &Init, kind_of_app: Option<&str>) -> anyhow::Result<Mirror> {
-        let mirror = Mirror::plan(
-            init,
-            self.source_id(init),
-            kind_of_app,
-            &self.written_tables(),
-        )?;
+    fn add_mirror(&mut self, init: &Init) -> anyhow::Result<Mirror> {
+        let mirror = Mirror::plan(init, self.source_id(init), &self.written_tables())?;
         if mirror.is_empty() {
             return Ok(mirror);
         }
@@ -213,7 +216,7 @@ impl Draft {
             .existing_source()
             .is_some_and(|source| has_mark && !source.has_one_environment());
         ensure!(
-            !(runs_both && init.mirror.is_some()),
+            !runs_both,
             "the file was not changed, because a mirror keeps test and live objects apart; give \
              the source environment = \"live\" or \"test\""
         );
@@ -227,7 +230,7 @@ impl Draft {
     }
 
     fn add_only_mirror(mut self, init: &Init) -> anyhow::Result<()> {
-        let mirror = self.add_mirror(init, None)?;
+        let mirror = self.add_mirror(init)?;
         if mirror.is_empty() {
             return self.add_only_api_key(init, Some("already has these tables of the mirror"));
         }
@@ -410,8 +413,8 @@ impl Draft {
         ))
     }
 
-    fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {
-        let id = self.source_id(init).to_owned();
+    fn add_app(mut self, mut init: Init, framework: Framework) -> anyhow::Result<()> {
+        let id = self.source_id(&init).to_owned();
         ensure!(
             !self.has_secrets_query(),
             "the file was not changed, because source {id} has secrets_query. The handlers that \
@@ -427,9 +430,9 @@ impl Draft {
             .is_some_and(|source| source.feeds_app());
         if has_handlers {
             if init.mirror.is_some() {
-                return self.add_only_mirror(init);
+                return self.add_only_mirror(&init);
             }
-            return self.add_only_api_key(init, Some(&format!("already sends {id} to handlers")));
+            return self.add_only_api_key(&init, Some(&format!("already sends {id} to handlers")));
         }
 
         // A whole application brings its own models.
@@ -442,24 +445,18 @@ impl Draft {
         let application = if has_own_tables {
             None
         } else {
-            Application::of(init)
+            Application::of(&init)
         };
-        let kind_of_app = application.and_then(|application| application.mirrored_kind);
-
-        let mut summary = String::new();
-        if let Some(table) = kind_of_app.map(|kind| mirror::table_name(&id, kind))
-            && written.contains(&&*table)
-        {
-            summary += &format!(
-                "warning: the application's models declare {table}, which the source has already. \
-                 Remove it from store.setup, and mark its migration as applied if the table \
-                 exists\n\n"
-            );
+        self.is_billing = application.is_some_and(Application::is_billing);
+        if self.is_billing && !self.has_api_key(&init) {
+            init.use_default_key(&id);
         }
-        let mirror = self.add_mirror(init, kind_of_app)?;
+        let init = &init;
+
+        let mirror = self.add_mirror(init)?;
         let has_key = self.has_api_key(init);
-        summary += &mirror.summary(has_key);
-        if !mirror.is_empty() {
+        let mut summary = mirror.summary(has_key);
+        if !mirror.is_empty() && !self.is_billing {
             summary += "store.url must be your application's database, in which the handlers read \
                 the mirror\n\n";
         }
@@ -493,16 +490,21 @@ impl Draft {
             target,
             folder_of(self.config.path()),
         )?;
-        self.import_to_handlers(init)?;
+        if self.is_billing {
+            self.text = customers::add_key(&self.text, self.index)?;
+        } else {
+            self.import_to_handlers(init)?;
+        }
         self.add_api_key(init, None)?;
         self.save()?;
 
         self.note("was changed");
         let left = project.write(self.config.path());
         output::notes(&format!(
-            "\n{summary}{left}{}{}",
+            "\n{summary}{left}{}{}{}",
             self.next_steps(init, &project.steps()),
-            mirror.import_step(&id, has_key)
+            mirror.import_step(&id, has_key),
+            self.api_notes(init).trial
         ));
         Ok(())
     }
@@ -529,13 +531,23 @@ impl Draft {
             .with_context(|| format!("could not write {}", path.display()))
     }
 
+    fn api_notes(&self, init: &Init) -> ApiNotes {
+        let preset = init.preset.as_deref().and_then(Preset::find);
+        ApiNotes::new(
+            init,
+            preset,
+            self.is_billing.then_some(self.source_id(init)),
+        )
+    }
+
     fn next_steps(&self, init: &Init, app_steps: &str) -> String {
         let api_key = init.api_key.as_deref();
-        let known = init.preset.as_deref().and_then(Preset::find);
-        let app_steps = &(app_steps.to_owned() + &api::next_step(known, api_key));
+        let api_notes = self.api_notes(init);
+        let app_steps = &(app_steps.to_owned() + &api_notes.steps);
 
         let Some(preset) = self.added else {
-            let about_api = api::summary(api_key.and(known), api_key);
+            let uses_api = api_key.is_some() || self.is_billing;
+            let about_api = if uses_api { &*api_notes.summary } else { "" };
             let migrate = if self.setup.is_some() {
                 "  sekali migrate               # create the tables\n"
             } else {
@@ -545,7 +557,7 @@ impl Draft {
         };
 
         init.environment.unwrap_or_default().summary(self.added)
-            + &api::summary(self.added, api_key)
+            + &api_notes.summary
             + &file::unsigned_fields(self.added, api_key)
             + &file::next_steps(
                 preset.name,

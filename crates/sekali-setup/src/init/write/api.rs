@@ -12,6 +12,7 @@ use sekali_terminal::output;
 use sekali_verify::api::Api;
 use sekali_verify::{Preset, Settings};
 
+use super::customers;
 use crate::init::decide::columns::RowMap;
 use crate::init::decide::new_table::identifier;
 use crate::init::quoted;
@@ -48,6 +49,8 @@ pub(crate) struct SourceUse<'u> {
     pub(crate) writes_only_mirror: bool,
     /// Whether it sends its events to handlers.
     pub(crate) has_handlers: bool,
+    /// Its id, if its handlers get each customer's whole state, and so need no imports.
+    pub(crate) fetches_customers_as: Option<&'u str>,
 }
 
 pub(crate) const WRITE: &str =
@@ -71,7 +74,22 @@ pub(crate) fn tables(
              file, which has an example",
         );
     }
-    Ok(checks.api_table(reference) + &checks.reconcile_table() + &checks.import_table(source))
+    let Some(id) = source.fetches_customers_as else {
+        return Ok(checks.api_table(reference)
+            + &checks.reconcile_table()
+            + &checks.import_table(source));
+    };
+
+    let mut text = format!("{}     # {}\n", key_table(reference), customers::PERMISSION);
+    text += &customers::api_lines(checks.preset, id);
+    text += &checks.reconcile_table();
+    if source.writes_only_mirror {
+        text += &checks.import_table(SourceUse {
+            has_handlers: false,
+            ..source
+        });
+    }
+    Ok(text)
 }
 
 /// Returns whether a source writes the ids of its provider's objects to a table. If the provider
@@ -172,7 +190,11 @@ pub(crate) fn next_step(preset: Option<&'static Preset>, reference: Option<&str>
         return String::new();
     }
 
-    let permission = checks.permission();
+    key_step(reference, checks.permission())
+}
+
+/// Returns the step that sets a key with these permissions.
+pub(crate) fn key_step(reference: &str, permission: &str) -> String {
     match reference.strip_prefix("env:") {
         Some(name) => format!("  export {name}=…            # {permission}\n"),
         None => format!(

@@ -9,17 +9,18 @@ use sekali_access::tokens::new_secret;
 use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_sources::Source;
 
-use self::drizzle::Drizzle;
 use self::files::AppFile;
 pub(crate) use self::files::Application;
+use self::orm::Orm;
+use super::customers;
 use super::deploy::HOST;
 use super::edit::{self, UNUSUAL};
 use super::repeats::Repeats;
 use crate::init::{folder_of, quoted};
 
-mod drizzle;
 mod files;
 mod migration;
+mod orm;
 
 /// The id of the destination that `init` writes.
 pub(crate) const DESTINATION: &str = "app";
@@ -29,7 +30,7 @@ pub(crate) enum Framework {
     Django,
     /// With SQLAlchemy
     Fastapi,
-    /// With pg. For Stripe, with Drizzle if the project has it
+    /// With Prisma if the project has it, and otherwise with pg. For Stripe, also with Drizzle
     Express,
     /// With Prisma. For Stripe, with Drizzle if the project has it
     Nextjs,
@@ -42,10 +43,12 @@ pub(crate) enum Framework {
 }
 
 struct Starter {
-    /// The folder in `app/` with its files.
+    /// The folder in `templates/` with its files.
     folder: &'static str,
     /// The file in which the user's project keeps its handlers.
     handlers: &'static str,
+    /// The folder of the tests that read the billing application's cases.
+    tests: &'static str,
     /// Whether an application's tables come as SQL, for lack of an ORM.
     has_sql: bool,
     /// Where the framework's development server answers.
@@ -66,15 +69,28 @@ const GO_MODULES: &str =
     "go mod edit -replace \"example.com/sekali=$SEKALI/libraries/go\" && go mod tidy";
 
 impl Framework {
-    fn starter(self, drizzle: Option<Drizzle>) -> Starter {
+    fn starter(self, orm: Option<Orm>) -> Starter {
         match self {
-            Self::Express if drizzle.is_some() => Starter {
-                handlers: "lib/webhooks.ts",
-                steps: "# your server: import { webhooks } from \"./lib/webhooks\", and \
-                    app.post(\"/sekali\", webhooks.express)",
-                ..self.starter(None)
+            // With an ORM, Express gets the TypeScript of Next.js.
+            Self::Express if let Some(orm) = orm => Starter {
+                url: self.starter(None).url,
+                steps: match orm {
+                    Orm::Prisma => {
+                        "# let lib/prisma.ts export your PrismaClient as `prisma`\n\
+                        # your server: import { webhooks } from \"./lib/webhooks\", and \
+                        app.post(\"/sekali\", webhooks.express)\n\
+                        npx sekali-app schema postgresql --prisma >> prisma/schema.prisma     \
+                        # or mysql, or sqlite\n\
+                        npx prisma migrate dev --name sekali && npx prisma generate"
+                    }
+                    Orm::Drizzle(_) => {
+                        "# your server: import { webhooks } from \"./lib/webhooks\", and \
+                        app.post(\"/sekali\", webhooks.express)"
+                    }
+                },
+                ..Self::Nextjs.starter(None)
             },
-            Self::Nextjs if drizzle.is_some() => Starter {
+            Self::Nextjs if let Some(Orm::Drizzle(_)) = orm => Starter {
                 steps: "# exempt /api/sekali from any login middleware",
                 ..self.starter(None)
             },
@@ -82,6 +98,7 @@ impl Framework {
             // Python
             Self::Django => Starter {
                 folder: "django",
+                tests: "billing/",
                 handlers: "webhooks.py",
                 has_sql: false,
                 url: "http://127.0.0.1:8000/sekali",
@@ -93,6 +110,7 @@ impl Framework {
             },
             Self::Fastapi => Starter {
                 folder: "fastapi",
+                tests: "billing/",
                 handlers: "webhooks.py",
                 has_sql: false,
                 url: "http://127.0.0.1:8000/sekali",
@@ -104,9 +122,10 @@ impl Framework {
                     # with Alembic: sekali_app.sqlalchemy.add_tables(metadata)",
             },
 
-            // JavaScript, without Drizzle
+            // JavaScript
             Self::Express => Starter {
                 folder: "express",
+                tests: "",
                 handlers: "webhooks.mjs",
                 has_sql: true,
                 url: "http://127.0.0.1:3000/sekali",
@@ -119,6 +138,7 @@ impl Framework {
             },
             Self::Nextjs => Starter {
                 folder: "nextjs",
+                tests: "lib/",
                 handlers: "lib/webhooks.ts",
                 has_sql: false,
                 url: "http://127.0.0.1:3000/api/sekali",
@@ -135,6 +155,7 @@ impl Framework {
             // PHP
             Self::Laravel => Starter {
                 folder: "laravel",
+                tests: "tests/Feature/",
                 handlers: "routes/sekali.php",
                 has_sql: false,
                 url: "http://127.0.0.1:8000/sekali",
@@ -144,6 +165,7 @@ impl Framework {
             },
             Self::Php => Starter {
                 folder: "php",
+                tests: "tests/",
                 handlers: "sekali.php",
                 has_sql: true,
                 url: "http://127.0.0.1:8000/sekali.php",
@@ -155,6 +177,7 @@ impl Framework {
             // Ruby and Go
             Self::Rails => Starter {
                 folder: "rails",
+                tests: "test/handlers/",
                 handlers: "app/handlers/webhook_handlers.rb",
                 has_sql: false,
                 url: "http://127.0.0.1:3000/sekali",
@@ -165,6 +188,7 @@ impl Framework {
             },
             Self::Go => Starter {
                 folder: "go",
+                tests: "webhooks/testdata/",
                 handlers: "webhooks/webhooks.go",
                 has_sql: true,
                 url: "http://127.0.0.1:8080/sekali",
@@ -178,85 +202,64 @@ impl Framework {
 
     /// Lists the steps that create an application's own tables, run its tests, and adapt it.
     /// `lib` is where its TypeScript is.
-    fn application_steps(
-        self,
-        application: Application,
-        drizzle: Option<Drizzle>,
-        lib: &Path,
-    ) -> String {
+    fn application_steps(self, application: Application, orm: Option<Orm>, lib: &Path) -> String {
         let Application {
             provider,
             name,
             test_class,
-            mirrored_kind,
             to_adapt,
         } = application;
-        let with_mirror = |text: &'static str| if mirrored_kind.is_some() { text } else { "" };
 
-        let steps = match self {
-            _ if let Some(drizzle) = drizzle => format!(
+        let steps = match (self, orm) {
+            (_, Some(Orm::Drizzle(dialect))) => format!(
                 "# {lib}/webhooks.ts and {lib}/{provider}.test.ts: \
                  import your Drizzle client as `db`\n\
-                 npx sekali-app schema {} --drizzle > {lib}/sekali.ts\n\
-                 # your Drizzle schema: export * from {lib}/sekali.ts, {lib}/mirror.ts and \
-                 {lib}/{name}.ts\n\
+                 npx sekali-app schema {dialect} --drizzle > {lib}/sekali.ts\n\
+                 # your Drizzle schema: export * from {lib}/sekali.ts and {lib}/{name}.ts\n\
                  npx drizzle-kit generate && npx drizzle-kit migrate     # or push\n\
                  npm install --save-dev vitest\n\
-                 npx vitest run {provider}.test.ts plan.test.ts",
-                drizzle.dialect(),
+                 npx vitest run {provider}.test.ts",
                 lib = lib.display()
             ),
-            Self::Django => format!(
-                "# settings.py: add \"{name}\"{} to INSTALLED_APPS\n\
-                python manage.py makemigrations {name}{mirror} && python manage.py migrate\n\
-                python manage.py test {name}{mirror}",
-                with_mirror(" and \"mirror\""),
-                mirror = with_mirror(" mirror")
+            (_, Some(Orm::Prisma)) | (Self::Nextjs, None) => format!(
+                "cat prisma/{name}.prisma >> prisma/schema.prisma && rm prisma/{name}.prisma\n\
+                 npx prisma migrate dev --name {name} && npx prisma generate\n\
+                 npm install --save-dev vitest\n\
+                 npx vitest run {provider}.test.ts     # export DATABASE_URL for it"
             ),
-            Self::Fastapi => format!(
+            (Self::Express, None) => format!(
+                "psql \"$DATABASE_URL\" -f {name}.sql\n\
+                node --test {provider}.test.mjs"
+            ),
+            (Self::Django, None) => format!(
+                "# settings.py: add \"{name}\" to INSTALLED_APPS\n\
+                python manage.py makemigrations {name} && python manage.py migrate\n\
+                python manage.py test {name}"
+            ),
+            (Self::Fastapi, None) => format!(
                 "python -c 'import {name}.models as m, webhooks; \
                  m.Base.metadata.create_all(webhooks.engine)'     # or with Alembic\n\
                  python -m pytest {name}"
             ),
-            Self::Express => format!(
-                "psql \"$DATABASE_URL\" -f {name}.sql{}\n\
-                node --test {provider}.test.mjs{}",
-                with_mirror(" -f mirror.sql"),
-                with_mirror(" plan.test.mjs")
-            ),
-            Self::Nextjs => format!(
-                "cat prisma/{name}.prisma{mirror} >> prisma/schema.prisma && \
-                 rm prisma/{name}.prisma{mirror}\n\
-                 npx prisma migrate dev --name {name} && npx prisma generate\n\
-                 npm install --save-dev vitest\n\
-                 npx vitest run {provider}.test.ts{}     # export DATABASE_URL for it",
-                with_mirror(" plan.test.ts"),
-                mirror = with_mirror(" prisma/mirror.prisma")
-            ),
-            Self::Laravel => format!(
+            (Self::Laravel, None) => format!(
                 "php artisan migrate\n\
-                vendor/bin/phpunit tests/Feature/{test_class}.php{}",
-                with_mirror(" && vendor/bin/phpunit tests/Unit/PlanTest.php")
+                vendor/bin/phpunit tests/Feature/{test_class}.php"
             ),
-            Self::Php => format!(
-                "# run {name}.sql{} in your database\n\
-                php tests/{provider}.php{}",
-                with_mirror(" and mirror.sql"),
-                with_mirror(" && php tests/plan.php")
+            (Self::Php, None) => format!(
+                "# run {name}.sql in your database\n\
+                php tests/{provider}.php"
             ),
 
             // With DATABASE_URL set, Rails would test in that database, and its fixtures would
             // empty the tables there.
-            Self::Rails => format!(
+            (Self::Rails, None) => format!(
                 "bin/rails db:migrate\n\
-                env -u DATABASE_URL bin/rails test test/handlers/{provider}_test.rb{}",
-                with_mirror(" test/models/plan_test.rb")
+                env -u DATABASE_URL bin/rails test test/handlers/{provider}_test.rb"
             ),
-            Self::Go => format!(
-                "psql \"$DATABASE_URL\" -f {name}.sql{}     # or your database's client\n\
+            (Self::Go, None) => format!(
+                "psql \"$DATABASE_URL\" -f {name}.sql     # or your database's client\n\
                  go test ./webhooks     # it opens DATABASE_URL with lib/pq, which needs \
-                 ?sslmode=disable without TLS",
-                with_mirror(" -f mirror.sql")
+                 ?sslmode=disable without TLS"
             ),
         };
         format!("{steps}\n# {to_adapt}")
@@ -295,8 +298,8 @@ impl Framework {
     }
 
     /// Lists how to install the library and give it a new secret.
-    fn first_steps(self, drizzle: Option<Drizzle>) -> anyhow::Result<String> {
-        let Starter { install, steps, .. } = self.starter(drizzle);
+    fn first_steps(self, orm: Option<Orm>) -> anyhow::Result<String> {
+        let Starter { install, steps, .. } = self.starter(orm);
         Ok(format!(
             "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n\
              {install}     # $SEKALI is your clone of Sekali\n\
@@ -332,35 +335,28 @@ impl Project {
         target: Target,
         folder: &Path,
     ) -> anyhow::Result<Self> {
-        let is_javascript = matches!(framework, Framework::Express | Framework::Nextjs);
-        let has_mirror = application.is_some_and(|application| application.mirrored_kind.is_some());
-        let drizzle = if is_javascript && has_mirror {
-            Drizzle::of(folder)
-        } else {
-            None
-        };
+        let orm = Orm::of(framework, application, folder);
 
         let mut steps = Vec::new();
         if let Target::New { .. } = target {
-            steps.push(framework.first_steps(drizzle)?);
+            steps.push(framework.first_steps(orm)?);
         }
         if let Some(application) = application {
             let lib = files::place(framework, folder, "lib");
-            steps.push(framework.application_steps(application, drizzle, &lib));
+            steps.push(framework.application_steps(application, orm, &lib));
         }
 
         let has_handlers = matches!(target, Target::Existing);
-        let mut files = files::list(framework, application, source, has_handlers, drizzle);
+        let mut files = files::list(framework, application, source, has_handlers, orm);
         // The library closes its own tables, unless Prisma's migration creates them.
-        let has_open_tables =
-            application.is_some() || (!has_handlers && matches!(framework, Framework::Nextjs));
-        let may_be_postgres = drizzle.is_none_or(|drizzle| drizzle.dialect() == "postgresql");
+        let has_open_tables = application.is_some() || (!has_handlers && orm == Some(Orm::Prisma));
+        let may_be_postgres = !matches!(orm, Some(Orm::Drizzle("mysql" | "sqlite")));
         if has_open_tables && may_be_postgres {
-            files.push(files::private_script(framework, application, source));
+            files.push(files::private_script(framework, application));
             // `psql` knows neither SQLAlchemy's name of the driver, nor Prisma's parameter.
             let url = match framework {
                 Framework::Fastapi => "postgresql://${DATABASE_URL#*://}",
-                Framework::Nextjs => "${DATABASE_URL%?schema=public}",
+                _ if orm.is_some() => "${DATABASE_URL%?schema=public}",
                 _ => "$DATABASE_URL",
             };
             steps.push(format!(
@@ -370,6 +366,9 @@ impl Project {
             ));
         }
 
+        if application.is_some_and(Application::is_billing) {
+            steps.push(customers::application_steps());
+        }
         steps.push(match target {
             Target::New { in_container } => start_steps(in_container),
             Target::Existing => {
@@ -421,8 +420,8 @@ pub(crate) fn database_steps(framework: Option<Framework>) -> String {
     if let Some(Framework::Rails) = framework {
         return format!(
             "{EXPORT}, mysql2://… or sqlite3:PATH\n  \
-             # keep Sekali's tables out of db/schema.rb, unless config/initializers/sekali.rb \
-             does: ActiveRecord::SchemaDumper.ignore_tables += Sekali::SERVER_TABLES\n"
+             # keep Sekali's tables out of db/schema.rb, in an initializer: \
+             ActiveRecord::SchemaDumper.ignore_tables += Sekali::SERVER_TABLES\n"
         );
     }
     format!("{EXPORT}, mysql://… or sqlite:PATH\n")

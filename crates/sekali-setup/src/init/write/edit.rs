@@ -51,6 +51,22 @@ pub(crate) fn add_to_store(text: &str, lines: &str) -> Option<String> {
     }
 }
 
+/// Adds keys to the source at `index`, below its revision or else its id.
+pub(crate) fn add_to_source(text: &str, index: usize, lines: &str) -> Option<String> {
+    let document = DeTable::parse(text).ok()?;
+    let source = document.get_ref().get("source")?.get_ref().get(index)?;
+    let keys = source.get_ref().as_table()?;
+    if !text[source.span().start..].starts_with('[') {
+        return None;
+    }
+    let last = keys.get("revision").or(keys.get("id"))?.span().end;
+    let line = text[last..]
+        .split_inclusive('\n')
+        .next()
+        .unwrap_or_default();
+    Some(insert(text, last + line.len(), lines))
+}
+
 /// Adds lines at the start of the `[source.import]` of the source at `index`, which may not have
 /// that table yet.
 pub(crate) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<String> {

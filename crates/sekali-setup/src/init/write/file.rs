@@ -9,7 +9,7 @@ use sekali_verify::{Preset, Revision, Scheme};
 
 use super::app::{self, Application, Project, Target};
 use super::mirror::Mirror;
-use super::{api, edit, states};
+use super::{api, customers, edit, states};
 use crate::init::decide::plan::InitPlan;
 use crate::init::read::finder::Finder;
 use crate::init::{Init, quoted};
@@ -60,8 +60,8 @@ pub(crate) async fn generate(
 
     let id = init.source_id();
     let application = Application::of(init);
-    let kind_of_app = application.and_then(|application| application.mirrored_kind);
-    let mirror = Mirror::plan(init, id, kind_of_app, &[])?;
+    let is_billing = application.is_some_and(Application::is_billing);
+    let mirror = Mirror::plan(init, id, &[])?;
 
     let database = database_config(init, &mirror);
     if let Some((cost, remedy)) = database.serverless_warning() {
@@ -126,9 +126,14 @@ pub(crate) async fn generate(
             writes_ids: writes_ids(&config),
             writes_only_mirror: !mirror.is_empty(),
             has_handlers: init.app.is_some(),
+            fetches_customers_as: is_billing.then_some(id),
         };
         let tables = api::tables(preset, reference, source)?;
         config = edit::add_effects(&config, 0, false, &tables).context(edit::UNUSUAL)?;
+    }
+
+    if is_billing {
+        config = customers::add_key(&config, 0)?;
     }
 
     let target = Target::New {
@@ -142,7 +147,8 @@ pub(crate) async fn generate(
     if init.store.is_none() && database.store.url.is_some() {
         steps.insert_str(0, &app::database_steps(init.app));
     }
-    steps += &api::next_step(preset, init.api_key.as_deref());
+    let api_notes = ApiNotes::new(init, preset, is_billing.then_some(id));
+    steps += &api_notes.steps;
     let has_key = init.api_key.is_some();
 
     Ok(GeneratedConfig {
@@ -150,13 +156,57 @@ pub(crate) async fn generate(
         summary: summary
             + &mirror.summary(has_key)
             + &init.environment.unwrap_or_default().summary(preset)
-            + &api::summary(preset, init.api_key.as_deref())
+            + &api_notes.summary
             + &unsigned_fields(preset, init.api_key.as_deref()),
         schema,
         project,
         plan,
-        next_steps: next_steps(id, preset, &secret, &steps) + &mirror.import_step(id, has_key),
+        next_steps: next_steps(id, preset, &secret, &steps)
+            + &mirror.import_step(id, has_key)
+            + &api_notes.trial,
     })
+}
+
+/// What `init` says about the provider's API.
+pub(crate) struct ApiNotes {
+    pub(crate) summary: String,
+    /// The steps that set its variables.
+    pub(crate) steps: String,
+    /// How to do without it, as the last paragraph.
+    pub(crate) trial: String,
+}
+
+impl ApiNotes {
+    /// `billing_source` is the source's id, if it has got the billing application.
+    pub(crate) fn new(
+        init: &Init,
+        preset: Option<&'static Preset>,
+        billing_source: Option<&str>,
+    ) -> Self {
+        let reference = init.api_key.as_deref();
+        let Some((preset, id)) = preset.zip(billing_source) else {
+            return Self {
+                summary: api::summary(preset, reference),
+                steps: api::next_step(preset, reference),
+                trial: String::new(),
+            };
+        };
+
+        // Without a new key, the source keeps its own `api` table, and so its own address.
+        let summary = customers::summary(preset);
+        match reference {
+            Some(reference) => Self {
+                summary,
+                steps: customers::api_steps(id, reference),
+                trial: customers::trial(id),
+            },
+            None => Self {
+                summary,
+                steps: format!("  # api.key has to be {}\n", customers::PERMISSION),
+                trial: String::new(),
+            },
+        }
+    }
 }
 
 const APP_DATABASE: &str = "env:DATABASE_URL";

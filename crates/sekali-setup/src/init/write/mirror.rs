@@ -28,8 +28,6 @@ struct MirrorTable {
     object: PayloadObject,
     condition: Option<String>,
     columns: Vec<MirrorColumn>,
-    /// Whether the application's migrations create it, and not `store.setup`.
-    is_declared_by_app: bool,
 }
 
 struct MirrorColumn {
@@ -65,7 +63,7 @@ pub(crate) fn mirror_files(
     database: &Database,
 ) -> anyhow::Result<MirrorFiles> {
     let payloads = preset.payloads();
-    let table = |kind: &&str| MirrorTable::new(table_name(source, kind), &payloads, kind, false);
+    let table = |kind: &&str| MirrorTable::new(table_name(source, kind), &payloads, kind);
     let mirror = Mirror {
         tables: kinds.iter().map(table).collect::<anyhow::Result<_>>()?,
     };
@@ -132,14 +130,8 @@ fn chosen_kinds(preset: &Preset, names: &str) -> anyhow::Result<Vec<String>> {
 }
 
 impl Mirror {
-    /// Plans the tables of `--mirror`, and that of the kind which the application declares.
-    /// It leaves out those in `written`.
-    pub(crate) fn plan(
-        init: &Init,
-        source: &str,
-        kind_of_app: Option<&str>,
-        written: &[&str],
-    ) -> anyhow::Result<Self> {
+    /// Plans the tables of `--mirror`, except for those in `written`.
+    pub(crate) fn plan(init: &Init, source: &str, written: &[&str]) -> anyhow::Result<Self> {
         let Some(preset) = init.find_preset()? else {
             ensure!(
                 init.mirror.is_none(),
@@ -148,7 +140,7 @@ impl Mirror {
             return Ok(Self::default());
         };
 
-        let mut kinds = Vec::from_iter(kind_of_app.map(str::to_owned));
+        let mut kinds = Vec::new();
         if let Some(names) = &init.mirror {
             ensure!(
                 init.environment != Some(environment::Choice::Any),
@@ -167,13 +159,9 @@ impl Mirror {
                 .chain(written.iter().copied())
                 .any(|other| is_same_table(other, &name));
             if !is_known {
-                let is_declared_by_app = kind_of_app == Some(&kind);
-                mirror.tables.push(MirrorTable::new(
-                    name,
-                    &payloads,
-                    &kind,
-                    is_declared_by_app,
-                )?);
+                mirror
+                    .tables
+                    .push(MirrorTable::new(name, &payloads, &kind)?);
             }
         }
         Ok(mirror)
@@ -192,19 +180,18 @@ impl Mirror {
         self.tables.iter().map(MirrorTable::effects).collect()
     }
 
-    /// Returns the statements for `store.setup`, unless the application declares every table.
+    /// Returns the statements for `store.setup`, unless there is no table.
     /// Only then is the database not needed.
     pub(crate) fn sql(
         &self,
         database: impl FnOnce() -> anyhow::Result<Database>,
     ) -> anyhow::Result<Option<String>> {
-        let own = Vec::from_iter(self.tables.iter().filter(|table| !table.is_declared_by_app));
-        if own.is_empty() {
+        if self.is_empty() {
             return Ok(None);
         }
         let database = database()?;
         Ok(Some(
-            Vec::from_iter(own.iter().map(|table| table.sql(&database))).join("\n"),
+            Vec::from_iter(self.tables.iter().map(|table| table.sql(&database))).join("\n"),
         ))
     }
 
@@ -238,12 +225,7 @@ impl Mirror {
 }
 
 impl MirrorTable {
-    fn new(
-        name: String,
-        payloads: &Payloads,
-        kind: &str,
-        is_declared_by_app: bool,
-    ) -> anyhow::Result<Self> {
+    fn new(name: String, payloads: &Payloads, kind: &str) -> anyhow::Result<Self> {
         let object = payloads
             .objects
             .get(kind)
@@ -259,7 +241,6 @@ impl MirrorTable {
             columns: columns.collect::<anyhow::Result<_>>()?,
             object: object.clone(),
             condition: payloads.mirror_condition.clone(),
-            is_declared_by_app,
         })
     }
 

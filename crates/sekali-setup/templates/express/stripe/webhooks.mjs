@@ -1,64 +1,61 @@
-import { Handlers, Reject, Wait } from "sekali-app";
+import { Handlers, Reject } from "sekali-app";
 import { withPg } from "sekali-app/pg";
-import { planOf } from "./plan.mjs";
+import { planOf, purchasesOf } from "./billing-rules.mjs";
 import { pool } from "./pool.mjs";
-/** @import { Event } from "sekali-app" */
 
 // A handler's queries through `pool` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
+// On the page after Checkout, and when you link an account late, await webhooks.refresh("stripe", customer.id).
+// If that fails, go on: the payment's webhook does the same work.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, url: process.env.SEKALI_URL, database: withPg(pool) });
 
-const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
 
-/** @param {Event} event */
-const customerId = (event) => event.payload.data.object.customer;
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-// Imports call this too, and would drop a task, so it schedules none.
-webhooks.latest("stripe", "customer.subscription.*", { group: "subscription" }, async function derivePlan(event) {
-  const id = customerId(event);
-  const { rows } = await pool.query("select data from stripe_subscriptions where customer = $1", [id]);
-  if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
-  const { plan, subscription } = planOf(rows.map((row) => row.data));
-
-  const updated = await pool.query("update customers set plan = $1, subscription_id = $2 where id = $3", [plan, subscription?.id, id]);
-  if (subscription && updated.rowCount === 0 && event.waited < 3600) throw new Wait(`${id} is not linked to a user yet`);
-});
-
-/** @param {Event} event */
-async function findCustomer(event) {
-  if (!customerId(event)) throw new Reject("nobody gets this purchase; create Checkout Sessions with a customer");
-  const [customer] = (await pool.query("select id, email from customers where id = $1", [customerId(event)])).rows;
-  if (!customer) throw new Wait(`${customerId(event)} is not linked to a user yet`);
-  return customer;
+function startTime() {
+  const start = process.env.BILLING_START ?? "";
+  if (!/^\d{1,10}$/.test(start)) throw new Error("set BILLING_START to the Unix time, in seconds, from which purchases give credits");
+  return Number(start);
 }
 
-/** @param {Event} event */
-function isPaidPack(event) {
-  const checkout = event.payload.data.object;
-  return checkout.mode === "payment" && checkout.payment_status === "paid" && checkout.amount_total !== 0;
-}
+// Gets the customer's whole state after each change of plan or money, and returns what it has changed.
+webhooks.latest("stripe", "sekali.customer", { name: "updateAccount" }, async (event) => {
+  const [state, start] = [event.payload, startTime()];
+  const [customer] = (await pool.query("select id, email, plan from customers where id = $1", [state.customer.id])).rows;
+  if (!customer) return []; // `refresh` catches up when the account is linked
 
-// Two events can report one purchase, so it is recorded under the session's id.
-webhooks.each("stripe", CHECKOUT, { when: isPaidPack }, async function addCredits(event) {
-  const customer = await findCustomer(event);
-  const pack = [event.payload.data.object.id, customer.id, PACK];
-  const added = await pool.query("insert into credit_packs (id, customer_id, credits) values ($1, $2, $3) on conflict do nothing", pack);
-  if (added.rowCount === 0) return;
-  // Add in SQL: your other code may spend credits at the same time.
-  await pool.query("update customers set credits = credits + $1 where id = $2", [PACK, customer.id]);
-  event.after(sendReceipt, customer.email, PACK);
+  const changes = [];
+  const plan = planOf(state);
+  if (plan !== customer.plan) {
+    await pool.query("update customers set plan = $1 where id = $2", [plan, customer.id]);
+    changes.push(`plan: ${customer.plan} -> ${plan}`);
+  }
+
+  for (const { id, credits, isOld } of purchasesOf(state, start)) {
+    const [grant] = (await pool.query("select credits from credit_grants where id = $1", [id])).rows;
+    if (!grant) await pool.query("insert into credit_grants (id, credits) values ($1, $2)", [id, credits]);
+    // Your earlier code has granted an old purchase, so only its later changes move credits.
+    const difference = credits - (grant?.credits ?? (isOld ? credits : 0));
+    if (difference === 0) continue;
+
+    if (grant) await pool.query("update credit_grants set credits = $1 where id = $2", [credits, id]);
+    // Add in SQL, since your other code may spend credits now.
+    await pool.query("update customers set credits = credits + $1 where id = $2", [difference, customer.id]);
+    changes.push(`credits: ${difference > 0 ? "+" : ""}${difference} for ${id}`);
+    if (!grant) event.after(sendReceipt, customer.email, difference);
+  }
+  return changes;
 });
 
 const sendReceipt = webhooks.task("sendReceipt", (_event, /** @type {string} */ to, /** @type {number} */ credits) => {
   console.log(`to ${to}: You bought ${credits} credits.`); // call your mailer, with the event's `key` as its idempotency key
 });
 
-/** @param {Event} event */
-const hasEmail = (event) => Boolean(event.payload.data.object.email);
+/** @param {import("sekali-app").Event} event */
+function isGuestPurchase(event) {
+  const session = event.payload.data.object;
+  return session.mode === "payment" && session.payment_status !== "unpaid" && !session.customer;
+}
 
-// Customers can change their address in Stripe's portal.
-webhooks.latest("stripe", ["customer.created", "customer.updated"], { group: "customer", when: hasEmail }, async function keepEmail(event) {
-  const { id, email } = event.payload.data.object;
-  await pool.query("update customers set email = $1 where id = $2", [email, id]);
+// A purchase without a customer is in no state, so it becomes a dead letter.
+webhooks.each("stripe", CHECKOUT, { name: "rejectGuest", when: isGuestPurchase }, () => {
+  throw new Reject("nobody gets this purchase; create Checkout Sessions with a customer");
 });

@@ -2,89 +2,90 @@
 
 declare(strict_types=1);
 
-use App\Plan;
+use App\BillingRules;
 use Sekali\App\Event;
 use Sekali\App\Handlers;
 use Sekali\App\Reject;
-use Sekali\App\Wait;
 
 use function App\database;
 use function App\query;
 
 require_once __DIR__ . '/vendor/autoload.php';
 require_once __DIR__ . '/database.php';
-require_once __DIR__ . '/Plan.php';
+require_once __DIR__ . '/BillingRules.php';
 
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database());
+// On the page after Checkout, and when you link an account late, call $webhooks->refresh('stripe', $customerId).
+// If that fails, go on: the payment's webhook does the same work.
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database(), url: getenv('SEKALI_URL') ?: null);
 
-$pack = 100; // the credits for a one-time payment. Refunds are left to you
-$checkout = ['checkout.session.completed', 'checkout.session.async_payment_succeeded'];
-
-$read = function (Event $event): array {
-    /** @var array{data: array{object: array<string, mixed>}} $payload */
-    $payload = $event->payload;
-    return $payload['data']['object'];
-};
-$customerId = fn (Event $event): ?string => (string) $read($event)['customer'] ?: null;
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-// Imports call this too, and would drop a task, so it schedules none.
-$derivePlan = function (Event $event) use ($customerId): void {
-    $id = (string) $customerId($event);
-    /** @var list<string> $rows */
-    $rows = query('select data from stripe_subscriptions where customer = ?', $id)->fetchAll(PDO::FETCH_COLUMN);
-    /**
-     * @var list<array{
-     *     id: string, status: string, created: int, items: array{data: list<array{price: array{id: string}}>}
-     * }> $subscriptions
-     */
-    $subscriptions = array_map(fn (string $data): mixed => json_decode($data, true), $rows);
-    if ($subscriptions === []) {
-        throw new Reject('the mirror lacks this subscription; does Sekali write to this database?');
+$startTime = function (): int {
+    $start = (string) getenv('BILLING_START');
+    if (preg_match('/^\d{1,10}$/', $start) !== 1) {
+        throw new RuntimeException('set BILLING_START to the Unix time, in seconds, from which purchases give credits');
     }
-    [$plan, $subscription] = Plan::of($subscriptions);
-
-    $isLinked = query('select 1 from customers where id = ?', $id)->fetch() !== false;
-    if ($subscription !== null && !$isLinked && $event->waited < 3600) {
-        throw new Wait("$id is not linked to a user yet");
-    }
-    query('update customers set plan = ?, subscription_id = ? where id = ?', $plan, $subscription['id'] ?? null, $id);
-};
-$webhooks->latest('stripe', 'customer.subscription.*', $derivePlan, name: 'derivePlan', group: 'subscription');
-
-$findCustomer = function (Event $event) use ($customerId): array {
-    $id = $customerId($event)
-        ?? throw new Reject('nobody gets this purchase; create Checkout Sessions with a customer');
-    /** @var array{id: string, email: string}|false $customer */
-    $customer = query('select id, email from customers where id = ?', $id)->fetch();
-    return $customer ?: throw new Wait("$id is not linked to a user yet");
+    return (int) $start;
 };
 
-$isPaidPack = fn (Event $event): bool => $read($event)['mode'] === 'payment'
-    && $read($event)['payment_status'] === 'paid'
-    && ($read($event)['amount_total'] ?? null) !== 0;
-
-// Two events can report one purchase, so it is recorded under the session's id.
-$webhooks->each('stripe', $checkout, function (Event $event) use ($read, $findCustomer, $pack): void {
-    [$id, $customer] = [(string) $read($event)['id'], $findCustomer($event)];
-    if (query('select 1 from credit_packs where id = ?', $id)->fetch() === false) {
-        query('insert into credit_packs (id, customer_id, credits) values (?, ?, ?)', $id, $customer['id'], $pack);
-        // Add in SQL: your other code may spend credits at the same time.
-        query('update customers set credits = credits + ? where id = ?', $pack, $customer['id']);
-        $event->after('sendReceipt', $customer['email'], $pack);
+// Gets the customer's whole state after each change of plan or money, and returns what it has changed.
+$webhooks->latest('stripe', 'sekali.customer', function (Event $event) use ($startTime): array {
+    $start = $startTime();
+    /** @var !BillingRules::State $state */
+    $state = $event->payload;
+    /** @var array{id: string, email: string, plan: string}|false $customer */
+    $customer = query('select id, email, plan from customers where id = ?', $state['customer']['id'])->fetch();
+    if ($customer === false) {
+        return []; // `refresh` catches up when the account is linked
     }
-}, name: 'addCredits', when: $isPaidPack);
+
+    $changes = [];
+    $plan = BillingRules::planOf($state);
+    if ($plan !== $customer['plan']) {
+        query('update customers set plan = ? where id = ?', $plan, $customer['id']);
+        $changes[] = "plan: {$customer['plan']} -> $plan";
+    }
+
+    foreach (BillingRules::purchasesOf($state, $start) as ['id' => $id, 'credits' => $credits, 'isOld' => $isOld]) {
+        /** @var int|false $booked */
+        $booked = query('select credits from credit_grants where id = ?', $id)->fetchColumn();
+        $isNew = $booked === false;
+        if ($booked === false) {
+            // Your earlier code has granted an old purchase, so only its later changes move credits.
+            $booked = $isOld ? $credits : 0;
+            query('insert into credit_grants (id, credits) values (?, ?)', $id, $booked);
+        }
+        $difference = $credits - $booked;
+        if ($difference !== 0) {
+            query('update credit_grants set credits = ? where id = ?', $credits, $id);
+            // Add in SQL, since your other code may spend credits now.
+            query('update customers set credits = credits + ? where id = ?', $difference, $customer['id']);
+            $changes[] = sprintf('credits: %+d for %s', $difference, $id);
+            if ($isNew) {
+                $event->after('sendReceipt', $customer['email'], $difference);
+            }
+        }
+    }
+    return $changes;
+}, name: 'updateAccount');
 
 $webhooks->task('sendReceipt', function (Event $_event, string $to, int $credits): void {
     error_log("to $to: You bought $credits credits."); // call your mailer, with the event's key as its idempotency key
 });
 
-// Customers can change their address in Stripe's portal.
-$webhooks->latest('stripe', ['customer.created', 'customer.updated'], function (Event $event) use ($read): void {
-    query('update customers set email = ? where id = ?', (string) $read($event)['email'], (string) $read($event)['id']);
-}, name: 'keepEmail', group: 'customer', when: fn (Event $event): bool => $read($event)['email'] !== null);
+$checkout = ['checkout.session.completed', 'checkout.session.async_payment_succeeded'];
+$isGuestPurchase = function (Event $event): bool {
+    /** @var array{data: array{object: array{mode: string, payment_status: string, customer: ?string}}} $payload */
+    $payload = $event->payload;
+    $session = $payload['data']['object'];
+    return $session['mode'] === 'payment' && $session['payment_status'] !== 'unpaid' && $session['customer'] === null;
+};
 
-if (PHP_SAPI !== 'cli') {
+// A purchase without a customer is in no state, so it becomes a dead letter.
+$webhooks->each('stripe', $checkout, function (): void {
+    throw new Reject('nobody gets this purchase; create Checkout Sessions with a customer');
+}, name: 'rejectGuest', when: $isGuestPurchase);
+
+// A page that requires this file only gets the handlers.
+if (PHP_SAPI !== 'cli' && get_included_files()[0] === __FILE__) {
     $webhooks->serve();
 }
 return $webhooks;

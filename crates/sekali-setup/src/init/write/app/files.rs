@@ -3,10 +3,13 @@
 //! `templates/FRAMEWORK/LAYER` has each file under its path in the user's project. An application
 //! is `base`, then `shop` for a payment gateway, and then the layer of its provider or `skeleton`.
 //! `scripts/lint.sh` stacks them the same way. To add a file, list it in [`TEMPLATES`]. Only the
-//! source's id is filled in, also in the name of a mirror's table.
+//! source's id is filled in.
 //!
-//! A project with Drizzle gets `drizzle/stripe` and the schema of its dialect, in place of its
-//! framework's layer for Stripe.
+//! Express with an ORM gets the layers of `nextjs`, except for the route in `base`. A project with
+//! Drizzle gets `drizzle/stripe` and the schema of its dialect, in place of `nextjs/stripe`.
+//!
+//! The billing application's rules are written in five languages. The tests of all of them read
+//! [`BILLING_CASES`], so change a rule there first.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -16,9 +19,8 @@ use sekali_db::revoke_public;
 use sekali_model::clock::Clock;
 use sekali_terminal::output;
 
-use super::drizzle::Drizzle;
+use super::orm::Orm;
 use super::{Framework, migration};
-use crate::init::write::mirror::table_name;
 use crate::init::{Init, create};
 
 macro_rules! templates {
@@ -36,20 +38,14 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "django/skeleton/webhooks.py",
     "django/stripe/billing/__init__.py",
     "django/stripe/billing/models.py",
+    "django/stripe/billing/rules.py",
     "django/stripe/billing/test_stripe.py",
-    "django/stripe/mirror/__init__.py",
-    "django/stripe/mirror/models.py",
-    "django/stripe/mirror/plan.py",
-    "django/stripe/mirror/test_plan.py",
     "django/stripe/webhooks.py",
     "django/xendit/shop/test_xendit.py",
     "django/xendit/webhooks.py",
     "drizzle/mysql/lib/billing.ts",
-    "drizzle/mysql/lib/mirror.ts",
     "drizzle/postgresql/lib/billing.ts",
-    "drizzle/postgresql/lib/mirror.ts",
     "drizzle/sqlite/lib/billing.ts",
-    "drizzle/sqlite/lib/mirror.ts",
     "drizzle/stripe/lib/stripe.test.ts",
     "drizzle/stripe/lib/webhooks.ts",
     "express/base/pool.mjs",
@@ -57,8 +53,7 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "express/midtrans/webhooks.mjs",
     "express/shop/orders.mjs",
     "express/skeleton/webhooks.mjs",
-    "express/stripe/plan.mjs",
-    "express/stripe/plan.test.mjs",
+    "express/stripe/billing-rules.mjs",
     "express/stripe/stripe.test.mjs",
     "express/stripe/webhooks.mjs",
     "express/xendit/webhooks.mjs",
@@ -70,17 +65,14 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "fastapi/shop/shop/orders.py",
     "fastapi/skeleton/webhooks.py",
     "fastapi/stripe/billing/__init__.py",
-    "fastapi/stripe/billing/mirror.py",
     "fastapi/stripe/billing/models.py",
-    "fastapi/stripe/billing/plan.py",
-    "fastapi/stripe/billing/test_plan.py",
+    "fastapi/stripe/billing/rules.py",
     "fastapi/stripe/billing/test_stripe.py",
     "fastapi/stripe/webhooks.py",
     "fastapi/xendit/shop/test_xendit.py",
     "fastapi/xendit/webhooks.py",
     "go/skeleton/webhooks/webhooks.go",
-    "go/stripe/webhooks/plan.go",
-    "go/stripe/webhooks/plan_test.go",
+    "go/stripe/webhooks/rules.go",
     "go/stripe/webhooks/stripe_test.go",
     "go/stripe/webhooks/webhooks.go",
     "laravel/midtrans/routes/sekali.php",
@@ -91,29 +83,25 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "laravel/shop/app/Orders.php",
     "laravel/shop/database/migrations/2026_01_01_000000_create_shop_tables.php",
     "laravel/skeleton/routes/sekali.php",
-    "laravel/stripe/app/Models/CreditPack.php",
+    "laravel/stripe/app/BillingRules.php",
+    "laravel/stripe/app/Models/CreditGrant.php",
     "laravel/stripe/app/Models/Customer.php",
-    "laravel/stripe/app/Models/StripeSubscription.php",
-    "laravel/stripe/app/Plan.php",
+    "laravel/stripe/config/billing.php",
     "laravel/stripe/database/migrations/2026_01_01_000000_create_billing_tables.php",
-    "laravel/stripe/database/migrations/2026_01_01_000001_create_mirror_table.php",
     "laravel/stripe/routes/sekali.php",
     "laravel/stripe/tests/Feature/StripeTest.php",
-    "laravel/stripe/tests/Unit/PlanTest.php",
     "laravel/xendit/routes/sekali.php",
     "laravel/xendit/tests/Feature/XenditTest.php",
     "nextjs/base/app/api/sekali/route.ts",
     "nextjs/midtrans/lib/midtrans.test.ts",
     "nextjs/midtrans/lib/webhooks.ts",
-    "nextjs/plan/lib/plan.test.ts",
-    "nextjs/plan/lib/plan.ts",
+    "nextjs/rules/lib/billing-rules.ts",
     "nextjs/shop/lib/orders.ts",
     "nextjs/shop/prisma/shop.prisma",
     "nextjs/skeleton/lib/webhooks.ts",
     "nextjs/stripe/lib/stripe.test.ts",
     "nextjs/stripe/lib/webhooks.ts",
     "nextjs/stripe/prisma/billing.prisma",
-    "nextjs/stripe/prisma/mirror.prisma",
     "nextjs/xendit/lib/webhooks.ts",
     "nextjs/xendit/lib/xendit.test.ts",
     "php/base/database.php",
@@ -122,27 +110,23 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "php/midtrans/tests/midtrans.php",
     "php/shop/orders.php",
     "php/skeleton/sekali.php",
-    "php/stripe/Plan.php",
+    "php/stripe/BillingRules.php",
     "php/stripe/sekali.php",
-    "php/stripe/tests/plan.php",
     "php/stripe/tests/stripe.php",
     "php/xendit/sekali.php",
     "php/xendit/tests/xendit.php",
     "rails/skeleton/app/handlers/webhook_handlers.rb",
     "rails/stripe/app/handlers/webhook_handlers.rb",
-    "rails/stripe/app/models/credit_pack.rb",
+    "rails/stripe/app/models/billing_rules.rb",
+    "rails/stripe/app/models/credit_grant.rb",
     "rails/stripe/app/models/customer.rb",
-    "rails/stripe/app/models/plan.rb",
-    "rails/stripe/app/models/stripe_subscription.rb",
-    "rails/stripe/config/initializers/sekali.rb",
     "rails/stripe/db/migrate/20260101000000_create_billing_tables.rb",
-    "rails/stripe/db/migrate/20260101000001_create_mirror_table.rb",
     "rails/stripe/test/handlers/stripe_test.rb",
-    "rails/stripe/test/models/plan_test.rb",
     "sql/billing/billing.sql",
-    "sql/billing/mirror.sql",
     "sql/shop/shop.sql",
 ];
+
+static BILLING_CASES: &str = include_str!("../../../../templates/shared/billing-cases.json");
 
 /// A whole application, which only some providers have.
 #[derive(Clone, Copy)]
@@ -151,8 +135,6 @@ pub(crate) struct Application {
     /// The name of its Python package, and of the file with its tables.
     pub(super) name: &'static str,
     pub(super) test_class: &'static str,
-    /// The kind of object that its handlers read from a mirror. Its models declare that table.
-    pub(crate) mirrored_kind: Option<&'static str>,
     /// What the user's own code has to do for it.
     pub(super) to_adapt: &'static str,
 }
@@ -160,10 +142,10 @@ pub(crate) struct Application {
 impl Application {
     /// Returns `None` without `--app`, or if the provider gets only a skeleton in that framework.
     pub(crate) fn of(init: &Init) -> Option<Self> {
-        const BILLING: &str = "put your own prices into the plan and the tests, and store each \
-            customer that you create at Stripe\n\
-            # if a webhook handler of yours is live already, go on with \"Switch a Stripe business\" in \
-            the manual, since the two must never get events at the same time";
+        const BILLING: &str = "put your own prices into the rules and into billing-cases.json, and \
+            store each customer that you create at Stripe\n\
+            # if a webhook handler of yours is live already, go on with \"Switch a Stripe \
+            business\" in the manual, or both would grant each purchase";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
 
         let has_shop = !matches!(init.app?, Framework::Rails | Framework::Go);
@@ -171,7 +153,6 @@ impl Application {
             provider,
             name: "shop",
             test_class,
-            mirrored_kind: None,
             to_adapt: SHOP,
         };
         match init.preset.as_deref()? {
@@ -179,7 +160,6 @@ impl Application {
                 provider: "stripe",
                 name: "billing",
                 test_class: "StripeTest",
-                mirrored_kind: Some("subscription"),
                 to_adapt: BILLING,
             }),
             "midtrans" if has_shop => Some(shop("midtrans", "MidtransTest")),
@@ -187,12 +167,17 @@ impl Application {
             _ => None,
         }
     }
+
+    /// Returns whether it is the one that gets each customer's whole state.
+    pub(crate) fn is_billing(self) -> bool {
+        self.name == "billing"
+    }
 }
 
 pub(super) const PRIVATE_SCRIPT: &str = "private.sql";
 
 pub(super) struct AppFile {
-    path: &'static str,
+    path: String,
     text: String,
     /// Whether the user has this file already, though perhaps in another place.
     is_addition: bool,
@@ -205,97 +190,84 @@ pub(super) fn list(
     application: Option<Application>,
     source: &str,
     has_handlers: bool,
-    drizzle: Option<Drizzle>,
+    orm: Option<Orm>,
 ) -> Vec<AppFile> {
-    let starter = framework.starter(drizzle);
+    let starter = framework.starter(orm);
     let layer = |name: &str| templates_in(starter.folder, name);
-    let file = |path, text| AppFile {
-        path,
+    let file = |path: &str, text| AppFile {
+        path: path.to_owned(),
         text,
         is_addition: has_handlers && path == starter.handlers,
     };
 
-    let Some(Application {
-        provider,
-        name,
-        mirrored_kind,
-        ..
-    }) = application
-    else {
+    let has_base = orm.is_none() || matches!(framework, Framework::Nextjs);
+    let mut templates = Vec::new();
+    if has_base {
+        templates.extend(layer("base"));
+    }
+
+    let Some(application @ Application { provider, name, .. }) = application else {
         if has_handlers {
             return layer("skeleton")
                 .map(|(path, text)| file(path, further_handlers(text, source)))
                 .collect();
         }
-        return layer("base")
+        return templates
+            .into_iter()
             .filter(|(path, _)| !path.starts_with("tests/"))
             .chain(layer("skeleton"))
             .map(|(path, text)| file(path, text.replace("SOURCE", source)))
             .collect();
     };
 
-    let mut templates = Vec::new();
-    if let Some(drizzle) = drizzle {
-        if let Framework::Nextjs = framework {
-            templates.extend(layer("base"));
-        }
-        templates.extend(templates_in("drizzle", drizzle.dialect()));
+    if let Some(Orm::Drizzle(dialect)) = orm {
+        templates.extend(templates_in("drizzle", dialect));
         templates.extend(templates_in("drizzle", provider));
-        templates.extend(templates_in("nextjs", "plan"));
     } else {
-        templates.extend(layer("base"));
         if starter.has_sql {
             templates.extend(templates_in("sql", name));
         }
         templates.extend(layer(name).chain(layer(provider)));
-        if mirrored_kind.is_some() {
-            templates.extend(layer("plan"));
-        }
+    }
+
+    if application.is_billing() {
+        // Prisma and Drizzle share this layer.
+        templates.extend(layer("rules"));
     }
 
     let for_source = |text: &str| {
-        let text = text
-            .replace(&format!("\"{provider}\""), &format!("\"{source}\""))
-            .replace(&format!("'{provider}'"), &format!("'{source}'"));
-        match mirrored_kind {
-            Some(kind) => text.replace(&table_name(provider, kind), &table_name(source, kind)),
-            None => text,
-        }
+        text.replace(&format!("\"{provider}\""), &format!("\"{source}\""))
+            .replace(&format!("'{provider}'"), &format!("'{source}'"))
     };
-    templates
-        .into_iter()
-        .map(|(path, text)| file(path, for_source(text)))
-        .collect()
+    let mut files = Vec::from_iter(
+        templates
+            .iter()
+            .map(|(path, text)| file(path, for_source(text))),
+    );
+    if application.is_billing() {
+        let path = format!("{}billing-cases.json", starter.tests);
+        files.push(file(&path, BILLING_CASES.to_owned()));
+    }
+    files
 }
 
 /// Returns the script that closes the new tables on PostgreSQL.
 ///
 /// It is a file of its own, because most of the frameworks generate their migrations from models,
 /// which cannot revoke anything.
-pub(super) fn private_script(
-    framework: Framework,
-    application: Option<Application>,
-    source: &str,
-) -> AppFile {
-    let mut tables = vec!["sekali_receipts".to_owned(), "sekali_positions".to_owned()];
-    if let Some(application) = application {
-        let own: &[&str] = match (framework, application.name) {
-            (Framework::Django, "billing") => &["billing_customer", "billing_creditpack"],
-            (Framework::Django, _) => &["shop_product", "shop_order", "shop_payment"],
-            (_, "billing") => &["customers", "credit_packs"],
-            _ => &["products", "orders", "payments"],
-        };
-        tables.extend(own.iter().map(|name| (*name).to_owned()));
-        tables.extend(
-            application
-                .mirrored_kind
-                .map(|kind| table_name(source, kind)),
-        );
-    }
+pub(super) fn private_script(framework: Framework, application: Option<Application>) -> AppFile {
+    let own: &[&str] = match (framework, application.map(|application| application.name)) {
+        (_, None) => &[],
+        (Framework::Django, Some("billing")) => &["billing_customer", "billing_creditgrant"],
+        (Framework::Django, _) => &["shop_product", "shop_order", "shop_payment"],
+        (_, Some("billing")) => &["customers", "credit_grants"],
+        _ => &["products", "orders", "payments"],
+    };
 
-    let revoke = revoke_public(tables.iter().map(String::as_str));
+    let tables = ["sekali_receipts", "sekali_positions"].iter().chain(own);
+    let revoke = revoke_public(tables.copied());
     AppFile {
-        path: PRIVATE_SCRIPT,
+        path: PRIVATE_SCRIPT.to_owned(),
         text: format!(
             "-- A platform such as Supabase grants each new table to the roles of its public API.\n\
              -- Run this on PostgreSQL after the migrations that create these tables.\n{revoke}"
@@ -336,7 +308,7 @@ impl AppFile {
     /// Creates the file in a project, or prints it if it cannot be created.
     /// Returns what is then left to do, if anything.
     pub(super) fn write(&self, framework: Framework, project: &Path) -> Option<String> {
-        let path = place(framework, project, self.path);
+        let path = place(framework, project, &self.path);
         let shown = path.display();
         let step = if self.is_addition {
             format!(

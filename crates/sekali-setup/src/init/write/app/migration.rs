@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
-/// Returns the path in `folder` for a template such as `20260101000000_create_mirror_table.rb`.
+/// Returns the path in `folder` for a template such as `20260101000000_create_billing_tables.rb`.
 ///
 /// That is the migration of the same name if the project has one, since Rails refuses a second.
 /// Otherwise its version is the present time, or follows the newest version, as Rails' own do.

@@ -7,11 +7,11 @@ class Customer(models.Model):
     id = models.CharField(primary_key=True, max_length=255)  # cus_…
     email = models.EmailField()
     plan = models.CharField(max_length=32, default="free")
-    subscription_id = models.CharField(max_length=255, null=True)  # the one that pays for the plan
-    credits = models.IntegerField(default=0)
+    credits = models.IntegerField(default=0)  # negative if spent credits were refunded
 
 
-class CreditPack(models.Model):
-    id = models.CharField(primary_key=True, max_length=255)  # of the Checkout Session
-    customer = models.ForeignKey(Customer, models.CASCADE)
+class CreditGrant(models.Model):
+    """The credits that are booked for a purchase. Never delete a row, or its purchase is granted again."""
+
+    id = models.CharField(primary_key=True, max_length=255)  # cs_… or in_…
     credits = models.IntegerField()

@@ -1,44 +1,49 @@
+import json
+import os
+from pathlib import Path
+from unittest.mock import patch
+
 from django.core import mail
 from django.test import TestCase
-from sekali_app import Wait
+from sekali_app import Reject
 from sekali_app.testing import deliver
 
 from billing.models import Customer
-from mirror.models import StripeSubscription
+from billing.rules import Json, plan_of, purchases_of
 from webhooks import webhooks
 
-
-def subscribe(id: str, price: str, status: str, customer: str = "cus_1") -> str:
-    """Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan."""
-    items = {"data": [{"price": {"id": price}}]}
-    data = {"id": id, "customer": customer, "status": status, "created": 1, "items": items}
-    StripeSubscription(id=id, customer=customer, data=data).save()
-    deliver(webhooks, "stripe", "customer.subscription.updated", {"data": {"object": data}}, entity=id)
-    return Customer.objects.get().plan
+CASES = json.loads(Path(__file__).with_name("billing-cases.json").read_text())
 
 
-def check_out(type: str, id: str, status: str, mode: str = "payment", cents: int = 500) -> int:
-    """Delivers a Checkout Session, and returns the customer's credits."""
-    checkout = {"id": id, "customer": "cus_1", "mode": mode, "payment_status": status, "amount_total": cents}
-    deliver(webhooks, "stripe", f"checkout.session.{type}", {"data": {"object": checkout}})
-    return Customer.objects.get().credits
+def describe(state: Json) -> str:
+    try:
+        purchases = [f"{p.id} {p.credits}{' old' if p.is_old else ''}" for p in purchases_of(state, 1000)]
+        return ", ".join([plan_of(state), *purchases])
+    except Reject:
+        return "rejected"
 
 
 class Stripe(TestCase):
-    def setUp(self) -> None:
-        Customer.objects.create(id="cus_1", email="buyer@example.com")
+    def test_the_rules(self) -> None:
+        for case in CASES["rules"]:
+            self.assertEqual(describe(case["state"]), case["expected"], case["about"])
 
-    def test_the_end_of_an_old_subscription_leaves_the_plan_of_the_new_one(self) -> None:
-        self.assertEqual(subscribe("sub_old", "price_Pro", "active"), "pro")
-        self.assertEqual(subscribe("sub_new", "price_Basic", "active"), "pro")
-        self.assertEqual(subscribe("sub_old", "price_Pro", "canceled"), "basic")
-        self.assertRaises(Wait, subscribe, "sub_other", "price_Pro", "active", "cus_unknown")
+    @patch.dict(os.environ, BILLING_START="1000")
+    def test_each_difference_is_booked_once(self) -> None:
+        customer = Customer.objects.create(id="cus_1", email="buyer@example.com")
+        for step in CASES["history"]:
+            mail.outbox.clear()
+            outcome = deliver(webhooks, "stripe", "sekali.customer", step["state"])
+            customer.refresh_from_db()
+            found = [outcome.changes, f"{customer.plan} {customer.credits}", len(mail.outbox)]
+            self.assertEqual(found, [step["changes"], step["account"], step["receipts"]], step["about"])
 
-    def test_only_a_paid_pack_counts_and_only_once(self) -> None:
-        self.assertEqual(check_out("completed", "cs_1", "paid", "subscription"), 0)
-        self.assertEqual(check_out("completed", "cs_2", "unpaid"), 0)
-        self.assertEqual(check_out("completed", "cs_3", "no_payment_required"), 0)
-        self.assertEqual(check_out("completed", "cs_4", "paid", cents=0), 0)
-        self.assertEqual(check_out("async_payment_succeeded", "cs_2", "paid"), 100)
-        self.assertEqual(check_out("completed", "cs_2", "paid"), 100)
-        self.assertEqual([message.to for message in mail.outbox], [["buyer@example.com"]])
+    def test_nothing_runs_without_a_start_time_in_seconds(self) -> None:
+        for start in ["", "2027-01-01", "1798761600000"]:
+            with patch.dict(os.environ, BILLING_START=start), self.assertRaisesRegex(RuntimeError, "BILLING_START"):
+                deliver(webhooks, "stripe", "sekali.customer", CASES["history"][0]["state"])
+
+    def test_a_purchase_without_a_customer_is_rejected(self) -> None:
+        session = {"mode": "payment", "payment_status": "paid", "customer": None}
+        with self.assertRaises(Reject):
+            deliver(webhooks, "stripe", "checkout.session.completed", {"data": {"object": session}})

@@ -5,12 +5,11 @@ export const customers = mysqlTable("customers", {
   id: varchar("id", { length: 255 }).primaryKey(), // cus_…
   email: varchar("email", { length: 255 }).notNull(),
   plan: varchar("plan", { length: 255 }).notNull().default("free"),
-  subscriptionId: varchar("subscription_id", { length: 255 }), // the one that pays for the plan
-  credits: int("credits").notNull().default(0),
+  credits: int("credits").notNull().default(0), // negative if spent credits were refunded
 });
 
-export const creditPacks = mysqlTable("credit_packs", {
-  id: varchar("id", { length: 255 }).primaryKey(), // of the Checkout Session
-  customerId: varchar("customer_id", { length: 255 }).notNull().references(() => customers.id),
+/** The credits that are booked for a purchase. Never delete a row, or its purchase is granted again. */
+export const creditGrants = mysqlTable("credit_grants", {
+  id: varchar("id", { length: 255 }).primaryKey(), // cs_… or in_…
   credits: int("credits").notNull(),
 });

@@ -5,12 +5,11 @@ export const customers = sqliteTable("customers", {
   id: text("id").primaryKey(), // cus_…
   email: text("email").notNull(),
   plan: text("plan").notNull().default("free"),
-  subscriptionId: text("subscription_id"), // the one that pays for the plan
-  credits: integer("credits").notNull().default(0),
+  credits: integer("credits").notNull().default(0), // negative if spent credits were refunded
 });
 
-export const creditPacks = sqliteTable("credit_packs", {
-  id: text("id").primaryKey(), // of the Checkout Session
-  customerId: text("customer_id").notNull().references(() => customers.id),
+/** The credits that are booked for a purchase. Never delete a row, or its purchase is granted again. */
+export const creditGrants = sqliteTable("credit_grants", {
+  id: text("id").primaryKey(), // cs_… or in_…
   credits: integer("credits").notNull(),
 });

@@ -1,50 +1,52 @@
+import { readFileSync } from "node:fs";
 import { eq } from "drizzle-orm";
-import { Wait } from "sekali-app";
+import { Reject } from "sekali-app";
 import { deliver } from "sekali-app/testing";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { customers } from "./billing";
+import { planOf, purchasesOf, type State } from "./billing-rules";
 import { db } from "./db"; // your Drizzle client
-import { stripeSubscriptions } from "./mirror";
 import { webhooks } from "./webhooks";
 
+const CASES = JSON.parse(readFileSync(new URL("billing-cases.json", import.meta.url), "utf8"));
 const ROLL_BACK = new Error("the test has passed, and its transaction is rolled back");
 const LIMIT = { timeout: 30_000 };
 
-test("the end of an old subscription leaves the plan of the new one", LIMIT, async () => {
+function describe(state: State) {
+  try {
+    const purchases = purchasesOf(state, 1000).map(({ id, credits, isOld }) => `${id} ${credits}${isOld ? " old" : ""}`);
+    return [planOf(state), ...purchases].join(", ");
+  } catch (error) {
+    return error instanceof Reject ? "rejected" : error;
+  }
+}
+
+test("the rules", () => {
+  for (const { about, state, expected } of CASES.rules) expect(describe(state), about).toBe(expected);
+});
+
+test("each difference is booked once", LIMIT, async () => {
+  vi.stubEnv("BILLING_START", "1000");
   const work = db.transaction(async (transaction) => {
     await transaction.insert(customers).values({ id: "cus_1", email: "buyer@example.com" });
-    const subscribe = async (id: string, price: string, status: string, customer = "cus_1") => {
-      const object = { id, customer, status, created: 1, items: { data: [{ price: { id: price } }] } };
-      // Sekali writes the mirror before it calls the handlers.
-      await transaction.delete(stripeSubscriptions).where(eq(stripeSubscriptions.id, id));
-      await transaction.insert(stripeSubscriptions).values({ id, customer, data: object });
-      await deliver(webhooks, "stripe", "customer.subscription.updated", { data: { object } }, { entity: id, transaction });
-      return (await transaction.select().from(customers).where(eq(customers.id, "cus_1")))[0]?.plan;
-    };
-    expect(await subscribe("sub_old", "price_Pro", "active")).toBe("pro");
-    expect(await subscribe("sub_new", "price_Basic", "active")).toBe("pro");
-    expect(await subscribe("sub_old", "price_Pro", "canceled")).toBe("basic");
-    await expect(subscribe("sub_other", "price_Pro", "active", "cus_unknown")).rejects.toThrow(Wait);
+    for (const step of CASES.history) {
+      const { changes, tasks } = await deliver(webhooks, "stripe", "sekali.customer", step.state, { transaction });
+      const [customer] = await transaction.select().from(customers).where(eq(customers.id, "cus_1"));
+      expect([changes, `${customer?.plan} ${customer?.credits}`, tasks.length], step.about).toEqual([step.changes, step.account, step.receipts]);
+    }
     throw ROLL_BACK;
   });
   await expect(work).rejects.toBe(ROLL_BACK);
 });
 
-test("only a paid pack counts, and only once", LIMIT, async () => {
-  const work = db.transaction(async (transaction) => {
-    await transaction.insert(customers).values({ id: "cus_1", email: "buyer@example.com" });
-    const checkOut = async (type: string, id: string, status: string, mode = "payment", cents = 500) => {
-      const object = { id, customer: "cus_1", mode, payment_status: status, amount_total: cents };
-      const { tasks } = await deliver(webhooks, "stripe", `checkout.session.${type}`, { data: { object } }, { transaction });
-      return [(await transaction.select().from(customers).where(eq(customers.id, "cus_1")))[0]?.credits, tasks];
-    };
-    expect(await checkOut("completed", "cs_1", "paid", "subscription")).toEqual([0, []]);
-    expect(await checkOut("completed", "cs_2", "unpaid")).toEqual([0, []]);
-    expect(await checkOut("completed", "cs_3", "no_payment_required")).toEqual([0, []]);
-    expect(await checkOut("completed", "cs_4", "paid", "payment", 0)).toEqual([0, []]);
-    expect(await checkOut("async_payment_succeeded", "cs_2", "paid")).toEqual([100, ["sendReceipt"]]);
-    expect(await checkOut("completed", "cs_2", "paid")).toEqual([100, []]);
-    throw ROLL_BACK;
-  });
-  await expect(work).rejects.toBe(ROLL_BACK);
+test("nothing runs without a start time in seconds", LIMIT, async () => {
+  for (const start of ["", "2027-01-01", "1798761600000"]) {
+    vi.stubEnv("BILLING_START", start);
+    await expect(deliver(webhooks, "stripe", "sekali.customer", CASES.history[0].state)).rejects.toThrow("BILLING_START");
+  }
+});
+
+test("a purchase without a customer is rejected", LIMIT, async () => {
+  const object = { mode: "payment", payment_status: "paid", customer: null };
+  await expect(deliver(webhooks, "stripe", "checkout.session.completed", { data: { object } })).rejects.toThrow(Reject);
 });

@@ -1,4 +1,4 @@
-from sqlalchemy import ForeignKey, String
+from sqlalchemy import String
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 
@@ -13,12 +13,12 @@ class Customer(Base):
     id: Mapped[str] = mapped_column(String(255), primary_key=True)  # cus_…
     email: Mapped[str] = mapped_column(String(255))
     plan: Mapped[str] = mapped_column(String(32), default="free")
-    subscription_id: Mapped[str | None] = mapped_column(String(255))  # the one that pays for the plan
-    credits: Mapped[int] = mapped_column(default=0)
+    credits: Mapped[int] = mapped_column(default=0)  # negative if spent credits were refunded
 
 
-class CreditPack(Base):
-    __tablename__ = "credit_packs"
-    id: Mapped[str] = mapped_column(String(255), primary_key=True)  # of the Checkout Session
-    customer_id: Mapped[str] = mapped_column(ForeignKey("customers.id"))
+class CreditGrant(Base):
+    """The credits that are booked for a purchase. Never delete a row, or its purchase is granted again."""
+
+    __tablename__ = "credit_grants"
+    id: Mapped[str] = mapped_column(String(255), primary_key=True)  # cs_… or in_…
     credits: Mapped[int]

@@ -5,7 +5,9 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	_ "github.com/lib/pq" // or the driver that your application has
@@ -13,94 +15,106 @@ import (
 	"example.com/sekali"
 )
 
-// shop runs one test in a transaction, which is rolled back.
-type shop struct {
-	*testing.T
-	receiver *sekali.Receiver
-	tx       *sql.Tx
+type cases struct {
+	Rules []struct {
+		About, Expected string
+		State           State
+	}
+	History []struct {
+		About, Account string
+		Changes        []string
+		Receipts       int
+		State          json.RawMessage
+	}
 }
 
-func openShop(t *testing.T) shop {
-	s := shop{T: t}
-	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
-	s.check(err)
-	t.Cleanup(func() { db.Close() })
-	s.receiver, err = New(db, "fake-secret")
-	s.check(err)
-	s.check(s.receiver.Migrate(context.Background()))
-
-	s.tx, err = db.Begin()
-	s.check(err)
-	t.Cleanup(func() { s.tx.Rollback() })
-	s.exec("insert into customers (id, email) values ('cus_1', 'buyer@example.com')")
-	return s
-}
-
-func (s shop) check(err error) {
-	s.Helper()
+func check(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
-		s.Fatal(err)
+		t.Fatal(err)
 	}
 }
 
-func (s shop) exec(statement string, values ...any) {
-	s.Helper()
-	_, err := s.tx.Exec(statement, values...)
-	s.check(err)
+func readCases(t *testing.T) (all cases) {
+	text, err := os.ReadFile("testdata/billing-cases.json")
+	check(t, err)
+	check(t, json.Unmarshal(text, &all))
+	return all
 }
 
-func (s shop) expect(plan string, credits int) {
-	s.Helper()
-	var gotPlan string
-	var gotCredits int
-	s.check(s.tx.QueryRow("select plan, credits from customers where id = 'cus_1'").Scan(&gotPlan, &gotCredits))
-	if gotPlan != plan || gotCredits != credits {
-		s.Errorf("got %s with %d credits, want %s with %d", gotPlan, gotCredits, plan, credits)
+// open returns a transaction that is rolled back after the test, and a function that delivers an event in it.
+func open(t *testing.T) (*sql.Tx, func(eventType string, payload []byte) (sekali.Outcome, error)) {
+	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	check(t, err)
+	t.Cleanup(func() { db.Close() })
+	receiver, err := New(db, "fake-secret")
+	check(t, err)
+	check(t, receiver.Migrate(context.Background()))
+
+	tx, err := db.Begin()
+	check(t, err)
+	t.Cleanup(func() { tx.Rollback() })
+	return tx, func(eventType string, payload []byte) (sekali.Outcome, error) {
+		return receiver.Deliver(context.Background(), sekali.TestEvent{Source: "stripe", Type: eventType, Payload: payload, Tx: tx})
 	}
 }
 
-func (s shop) deliver(eventType, id string, object map[string]any) error {
-	payload := map[string]any{"data": map[string]any{"object": object}}
-	event := sekali.TestEvent{Source: "stripe", Type: eventType, Entity: id, Payload: payload, Tx: s.tx}
-	_, err := s.receiver.Deliver(context.Background(), event)
-	return err
+func describe(state State) string {
+	found, planError := PlanOf(state)
+	purchases, err := PurchasesOf(state, 1000)
+	if errors.As(planError, new(sekali.Reject)) || errors.As(err, new(sekali.Reject)) {
+		return "rejected"
+	}
+	for _, purchase := range purchases {
+		found += fmt.Sprintf(", %s %d", purchase.ID, purchase.Credits)
+		if purchase.IsOld {
+			found += " old"
+		}
+	}
+	return found
 }
 
-// subscribe mirrors a subscription as Sekali would, and delivers its event.
-func (s shop) subscribe(customer, id, price, status string) error {
-	data, err := json.Marshal(subscription(id, price, status))
-	s.check(err)
-	s.exec("delete from stripe_subscriptions where id = $1", id)
-	s.exec("insert into stripe_subscriptions (id, customer, data) values ($1, $2, $3)", id, customer, string(data))
-	return s.deliver("customer.subscription.updated", id, map[string]any{"id": id, "customer": customer, "status": status})
-}
-
-func (s shop) checkOut(step, id, mode, status string, cents int) error {
-	checkout := map[string]any{"id": id, "customer": "cus_1", "mode": mode, "payment_status": status, "amount_total": cents}
-	return s.deliver("checkout.session."+step, id, checkout)
-}
-
-func TestTheEndOfAnOldSubscriptionLeavesThePlanOfTheNewOne(t *testing.T) {
-	s := openShop(t)
-	s.check(s.subscribe("cus_1", "sub_old", "price_Pro", "active"))
-	s.check(s.subscribe("cus_1", "sub_new", "price_Basic", "active"))
-	s.expect("pro", 0)
-	s.check(s.subscribe("cus_1", "sub_old", "price_Pro", "canceled"))
-	s.expect("basic", 0)
-
-	if err := s.subscribe("cus_unknown", "sub_other", "price_Pro", "active"); !errors.As(err, new(sekali.Wait)) {
-		t.Errorf("got %v for an unknown customer, want a Wait", err)
+func TestTheRules(t *testing.T) {
+	for _, rule := range readCases(t).Rules {
+		if found := describe(rule.State); found != rule.Expected {
+			t.Errorf("%s: got %q, want %q", rule.About, found, rule.Expected)
+		}
 	}
 }
 
-func TestOnlyAPaidPackCountsAndOnlyOnce(t *testing.T) {
-	s := openShop(t)
-	s.check(s.checkOut("completed", "cs_1", "subscription", "paid", 500))
-	s.check(s.checkOut("completed", "cs_2", "payment", "unpaid", 500))
-	s.check(s.checkOut("completed", "cs_3", "payment", "no_payment_required", 500))
-	s.check(s.checkOut("completed", "cs_4", "payment", "paid", 0))
-	s.expect("free", 0)
-	s.check(s.checkOut("async_payment_succeeded", "cs_2", "payment", "paid", 500))
-	s.check(s.checkOut("completed", "cs_2", "payment", "paid", 500))
-	s.expect("free", 100)
+func TestEachDifferenceIsBookedOnce(t *testing.T) {
+	t.Setenv("BILLING_START", "1000")
+	tx, deliver := open(t)
+	_, err := tx.Exec("insert into customers (id, email) values ('cus_1', 'buyer@example.com')")
+	check(t, err)
+
+	for _, step := range readCases(t).History {
+		outcome, err := deliver("sekali.customer", step.State)
+		check(t, err)
+		var plan, credits string
+		check(t, tx.QueryRow("select plan, credits from customers where id = 'cus_1'").Scan(&plan, &credits))
+		found := fmt.Sprintln(outcome.Changes, plan, credits, len(outcome.Tasks))
+		if expected := fmt.Sprintln(step.Changes, step.Account, step.Receipts); found != expected {
+			t.Errorf("%s: got %q, want %q", step.About, found, expected)
+		}
+	}
+}
+
+func TestNothingRunsWithoutAStartTimeInSeconds(t *testing.T) {
+	_, deliver := open(t)
+	for _, start := range []string{"", "2027-01-01", "1798761600000"} {
+		t.Setenv("BILLING_START", start)
+		_, err := deliver("sekali.customer", readCases(t).History[0].State)
+		if err == nil || !strings.Contains(err.Error(), "BILLING_START") {
+			t.Errorf("got %v for the start time %q", err, start)
+		}
+	}
+}
+
+func TestAPurchaseWithoutACustomerIsRejected(t *testing.T) {
+	_, deliver := open(t)
+	payload := `{"data": {"object": {"mode": "payment", "payment_status": "paid", "customer": null}}}`
+	if _, err := deliver("checkout.session.completed", []byte(payload)); !errors.As(err, new(sekali.Reject)) {
+		t.Errorf("got %v, want a rejection", err)
+	}
 }

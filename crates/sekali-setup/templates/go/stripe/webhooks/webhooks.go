@@ -1,6 +1,6 @@
 // Package webhooks has the handlers that Sekali calls. Only their writes through tx happen once.
 //
-// The statements are for PostgreSQL and SQLite. MySQL needs ? in place of $1, $2 and $3.
+// The statements are for PostgreSQL and SQLite. MySQL needs ? in place of $1 and $2.
 package webhooks
 
 import (
@@ -8,155 +8,121 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log"
-	"time"
+	"os"
+	"strconv"
 
 	"example.com/sekali"
 )
 
-const pack = 100 // the credits for a one-time payment. Refunds are left to you
-
 // New returns the http.Handler for Sekali's requests.
+//
+// On the page after Checkout, and when you link an account late, call its Refresh(ctx, "stripe", customerID, nil).
+// If that fails, go on: the payment's webhook does the same work.
 func New(db *sql.DB, secret string) (*sekali.Receiver, error) {
-	return sekali.NewReceiver(db, sekali.Config{Secret: secret, Handlers: handlers, Tasks: []sekali.AnyTask{sendReceipt}})
+	config := sekali.Config{Secret: secret, URL: os.Getenv("SEKALI_URL"), Handlers: handlers, Tasks: []sekali.AnyTask{sendReceipt}}
+	return sekali.NewReceiver(db, config)
 }
 
 var handlers = []sekali.Handler{
-	sekali.Latest{
-		Name: "derive_plan", Source: "stripe", Types: []string{"customer.subscription.*"},
-		Group: "subscription", Func: derivePlan,
-	},
+	sekali.Latest{Name: "update_account", Source: "stripe", Types: []string{"sekali.customer"}, Func: updateAccount},
 	sekali.Each{
-		Name: "add_credits", Source: "stripe",
+		Name: "reject_guest", Source: "stripe",
 		Types: []string{"checkout.session.completed", "checkout.session.async_payment_succeeded"},
-		When:  isPaidPack, Func: addCredits,
-	},
-	sekali.Latest{
-		Name: "keep_email", Source: "stripe", Types: []string{"customer.created", "customer.updated"},
-		Group: "customer", When: hasEmail, Func: keepEmail,
+		When:  isGuestPurchase, Func: rejectGuest,
 	},
 }
 
-// object has the fields that the handlers need of a subscription, a Checkout Session or a customer.
-type object struct {
-	ID            string
-	Customer      string
-	Email         string
-	Mode          string
-	PaymentStatus string `json:"payment_status"`
-	AmountTotal   int64  `json:"amount_total"`
+func startTime() (int64, error) {
+	text := os.Getenv("BILLING_START")
+	start, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || len(text) > 10 {
+		return 0, errors.New("set BILLING_START to the Unix time, in seconds, from which purchases give credits")
+	}
+	return int64(start), nil
 }
 
-func objectOf(event sekali.Event) (object, error) {
-	var payload struct{ Data struct{ Object object } }
-	err := json.Unmarshal(event.Payload, &payload)
-	return payload.Data.Object, err
-}
+type account struct{ id, email, plan string }
 
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-// Imports call this too, and would drop a task, so it schedules none.
-func derivePlan(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
-	changed, err := objectOf(event)
+// updateAccount gets the customer's whole state after each change of plan or money, and reports what it has changed.
+func updateAccount(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
+	start, err := startTime()
 	if err != nil {
 		return err
 	}
-	id := changed.Customer
-	subscriptions, err := readMirror(ctx, tx, id)
-	if err != nil {
+	var state State
+	if err := json.Unmarshal(event.Payload, &state); err != nil {
 		return err
 	}
-	if len(subscriptions) == 0 {
-		return sekali.Reject("the mirror lacks this subscription; does Sekali write to this database?")
-	}
-	plan, subscriptionID, err := PlanOf(subscriptions)
-	if err != nil {
-		return err
-	}
+	event.ReportChanges() // none so far
 
-	_, err = emailOf(ctx, tx, id)
-	isUnlinked := errors.As(err, new(sekali.Wait))
-	if isUnlinked && (subscriptionID == "" || event.Waited >= time.Hour) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	const update = "update customers set plan = $1, subscription_id = nullif($2, '') where id = $3"
-	_, err = tx.ExecContext(ctx, update, plan, subscriptionID, id)
-	return err
-}
-
-func readMirror(ctx context.Context, tx *sql.Tx, customer string) ([]Subscription, error) {
-	rows, err := tx.QueryContext(ctx, "select data from stripe_subscriptions where customer = $1", customer)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-
-	var subscriptions []Subscription
-	for rows.Next() {
-		var data []byte
-		if err := rows.Scan(&data); err != nil {
-			return nil, err
-		}
-		var subscription Subscription
-		if err := json.Unmarshal(data, &subscription); err != nil {
-			return nil, err
-		}
-		subscriptions = append(subscriptions, subscription)
-	}
-	return subscriptions, rows.Err()
-}
-
-// emailOf returns a sekali.Wait if the customer is missing.
-func emailOf(ctx context.Context, tx *sql.Tx, customer string) (email string, err error) {
-	err = tx.QueryRowContext(ctx, "select email from customers where id = $1", customer).Scan(&email)
+	customer := account{id: state.Customer.ID}
+	err = tx.QueryRowContext(ctx, "select email, plan from customers where id = $1", customer.id).Scan(&customer.email, &customer.plan)
 	if errors.Is(err, sql.ErrNoRows) {
-		return "", sekali.Wait(customer + " is not linked to a user yet")
+		return nil // Refresh catches up when the account is linked
 	}
-	return email, err
-}
-
-func isPaidPack(_ context.Context, event sekali.Event) (bool, error) {
-	checkout, err := objectOf(event)
-	return checkout.Mode == "payment" && checkout.PaymentStatus == "paid" && checkout.AmountTotal > 0, err
-}
-
-// Two events can report one purchase, so it is recorded under the session's id.
-func addCredits(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
-	checkout, err := objectOf(event)
-	if err != nil {
-		return err
-	}
-	if checkout.Customer == "" {
-		return sekali.Reject("nobody gets this purchase; create Checkout Sessions with a customer")
-	}
-	email, err := emailOf(ctx, tx, checkout.Customer)
 	if err != nil {
 		return err
 	}
 
-	var isRecorded bool
-	const exists = "select exists (select 1 from credit_packs where id = $1)"
-	if err := tx.QueryRowContext(ctx, exists, checkout.ID).Scan(&isRecorded); err != nil || isRecorded {
+	plan, err := PlanOf(state)
+	if err != nil {
 		return err
 	}
-	const insert = "insert into credit_packs (id, customer_id, credits) values ($1, $2, $3)"
-	if _, err := tx.ExecContext(ctx, insert, checkout.ID, checkout.Customer, pack); err != nil {
+	if plan != customer.plan {
+		if _, err := tx.ExecContext(ctx, "update customers set plan = $1 where id = $2", plan, customer.id); err != nil {
+			return err
+		}
+		event.ReportChanges("plan: " + customer.plan + " -> " + plan)
+	}
+
+	purchases, err := PurchasesOf(state, start)
+	if err != nil {
+		return err
+	}
+	for _, purchase := range purchases {
+		if err := book(ctx, tx, event, customer, purchase); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// book books the difference between what a purchase is worth now and its row.
+func book(ctx context.Context, tx *sql.Tx, event sekali.Event, customer account, purchase Purchase) error {
+	var booked int64
+	err := tx.QueryRowContext(ctx, "select credits from credit_grants where id = $1", purchase.ID).Scan(&booked)
+	isNew := errors.Is(err, sql.ErrNoRows)
+	if isNew {
+		// Your earlier code has granted an old purchase, so only its later changes move credits.
+		if purchase.IsOld {
+			booked = purchase.Credits
+		}
+		_, err = tx.ExecContext(ctx, "insert into credit_grants (id, credits) values ($1, $2)", purchase.ID, booked)
+	}
+	difference := purchase.Credits - booked
+	if err != nil || difference == 0 {
 		return err
 	}
 
-	// Add in SQL: your other code may spend credits at the same time.
-	const update = "update customers set credits = credits + $1 where id = $2"
-	if _, err := tx.ExecContext(ctx, update, pack, checkout.Customer); err != nil {
+	if _, err := tx.ExecContext(ctx, "update credit_grants set credits = $1 where id = $2", purchase.Credits, purchase.ID); err != nil {
 		return err
 	}
-	return sendReceipt.Schedule(ctx, event, receipt{To: email, Credits: pack})
+	// Add in SQL, since your other code may spend credits now.
+	if _, err := tx.ExecContext(ctx, "update customers set credits = credits + $1 where id = $2", difference, customer.id); err != nil {
+		return err
+	}
+	event.ReportChanges(fmt.Sprintf("credits: %+d for %s", difference, purchase.ID))
+	if isNew {
+		return sendReceipt.Schedule(ctx, event, receipt{To: customer.email, Credits: difference})
+	}
+	return nil
 }
 
 type receipt struct {
 	To      string
-	Credits int
+	Credits int64
 }
 
 var sendReceipt = sekali.Task[receipt]{
@@ -168,17 +134,13 @@ var sendReceipt = sekali.Task[receipt]{
 	},
 }
 
-func hasEmail(_ context.Context, event sekali.Event) (bool, error) {
-	customer, err := objectOf(event)
-	return customer.Email != "", err
+func isGuestPurchase(_ context.Context, event sekali.Event) (bool, error) {
+	var payload struct{ Data struct{ Object session } }
+	err := json.Unmarshal(event.Payload, &payload)
+	return payload.Data.Object.isPaidPurchase() && payload.Data.Object.Customer == "", err
 }
 
-// Customers can change their address in Stripe's portal.
-func keepEmail(ctx context.Context, tx *sql.Tx, event sekali.Event) error {
-	customer, err := objectOf(event)
-	if err != nil {
-		return err
-	}
-	_, err = tx.ExecContext(ctx, "update customers set email = $1 where id = $2", customer.Email, customer.ID)
-	return err
+// A purchase without a customer is in no state, so it becomes a dead letter.
+func rejectGuest(context.Context, *sql.Tx, sekali.Event) error {
+	return sekali.Reject("nobody gets this purchase; create Checkout Sessions with a customer")
 }

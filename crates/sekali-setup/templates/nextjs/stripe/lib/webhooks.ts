@@ -1,60 +1,61 @@
-import { type Event, Handlers, Reject, Wait } from "sekali-app";
+import { type Event, Handlers, Reject } from "sekali-app";
 import { withPrisma } from "sekali-app/prisma";
-import { planOf, type Subscription } from "./plan";
+import { planOf, purchasesOf, type State } from "./billing-rules";
 import { prisma } from "./prisma";
 
 // A handler's queries through `prisma` are in the event's transaction.
-export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma) });
+// On the page after Checkout, and when you link an account late, await webhooks.refresh("stripe", customer.id).
+// If that fails, go on: the payment's webhook does the same work.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, url: process.env.SEKALI_URL, database: withPrisma(prisma) });
 
-const PACK = 100; // the credits for a one-time payment. Refunds are left to you
 const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
 
-const customerId = (event: Event): string | null => event.payload.data.object.customer;
-
-// An old subscription may end after a new one began, so the plan is derived from all of them.
-// Imports call this too, and would drop a task, so it schedules none.
-webhooks.latest("stripe", "customer.subscription.*", { name: "derivePlan", group: "subscription" }, async (event) => {
-  const id: string = event.payload.data.object.customer;
-  const rows = await prisma.stripeSubscription.findMany({ where: { customer: id } });
-  if (rows.length === 0) throw new Reject("the mirror lacks this subscription; does Sekali write to this database?");
-  const { plan, subscription } = planOf(rows.map((row) => row.data as Subscription));
-
-  const updated = await prisma.customer.updateMany({ where: { id }, data: { plan, subscriptionId: subscription?.id ?? null } });
-  if (subscription && updated.count === 0 && event.waited < 3600) throw new Wait(`${id} is not linked to a user yet`);
-});
-
-async function findCustomer(event: Event) {
-  const id = customerId(event);
-  if (!id) throw new Reject("nobody gets this purchase; create Checkout Sessions with a customer");
-  const customer = await prisma.customer.findUnique({ where: { id } });
-  if (!customer) throw new Wait(`${id} is not linked to a user yet`);
-  return customer;
+function startTime() {
+  const start = process.env.BILLING_START ?? "";
+  if (!/^\d{1,10}$/.test(start)) throw new Error("set BILLING_START to the Unix time, in seconds, from which purchases give credits");
+  return Number(start);
 }
 
-function isPaidPack(event: Event) {
-  const checkout = event.payload.data.object;
-  return checkout.mode === "payment" && checkout.payment_status === "paid" && checkout.amount_total !== 0;
-}
+// Gets the customer's whole state after each change of plan or money, and returns what it has changed.
+webhooks.latest("stripe", "sekali.customer", { name: "updateAccount" }, async (event: Event<State>) => {
+  const [state, start] = [event.payload, startTime()];
+  const where = { id: state.customer.id };
+  const customer = await prisma.customer.findUnique({ where });
+  if (!customer) return []; // `refresh` catches up when the account is linked
 
-// Two events can report one purchase, so it is recorded under the session's id.
-webhooks.each("stripe", CHECKOUT, { name: "addCredits", when: isPaidPack }, async (event) => {
-  const { id } = event.payload.data.object;
-  const customer = await findCustomer(event);
-  if (await prisma.creditPack.findUnique({ where: { id } })) return;
-  await prisma.creditPack.create({ data: { id, customerId: customer.id, credits: PACK } });
-  // Add in SQL: your other code may spend credits at the same time.
-  await prisma.customer.update({ where: { id: customer.id }, data: { credits: { increment: PACK } } });
-  event.after(sendReceipt, customer.email, PACK);
+  const changes: string[] = [];
+  const plan = planOf(state);
+  if (plan !== customer.plan) {
+    await prisma.customer.update({ where, data: { plan } });
+    changes.push(`plan: ${customer.plan} -> ${plan}`);
+  }
+
+  for (const { id, credits, isOld } of purchasesOf(state, start)) {
+    const grant = await prisma.creditGrant.findUnique({ where: { id } });
+    if (!grant) await prisma.creditGrant.create({ data: { id, credits } });
+    // Your earlier code has granted an old purchase, so only its later changes move credits.
+    const difference = credits - (grant?.credits ?? (isOld ? credits : 0));
+    if (difference === 0) continue;
+
+    if (grant) await prisma.creditGrant.update({ where: { id }, data: { credits } });
+    // Add in SQL, since your other code may spend credits now.
+    await prisma.customer.update({ where, data: { credits: { increment: difference } } });
+    changes.push(`credits: ${difference > 0 ? "+" : ""}${difference} for ${id}`);
+    if (!grant) event.after(sendReceipt, customer.email, difference);
+  }
+  return changes;
 });
 
 const sendReceipt = webhooks.task("sendReceipt", (_event, to: string, credits: number) => {
   console.log(`to ${to}: You bought ${credits} credits.`); // call your mailer, with the event's `key` as its idempotency key
 });
 
-const hasEmail = (event: Event) => Boolean(event.payload.data.object.email);
+function isGuestPurchase(event: Event) {
+  const session = event.payload.data.object;
+  return session.mode === "payment" && session.payment_status !== "unpaid" && !session.customer;
+}
 
-// Customers can change their address in Stripe's portal.
-webhooks.latest("stripe", ["customer.created", "customer.updated"], { name: "keepEmail", group: "customer", when: hasEmail }, async (event) => {
-  const { id, email } = event.payload.data.object;
-  await prisma.customer.updateMany({ where: { id }, data: { email } });
+// A purchase without a customer is in no state, so it becomes a dead letter.
+webhooks.each("stripe", CHECKOUT, { name: "rejectGuest", when: isGuestPurchase }, () => {
+  throw new Reject("nobody gets this purchase; create Checkout Sessions with a customer");
 });

@@ -2,6 +2,6 @@ import { defineConfig } from "drizzle-kit";
 
 export default defineConfig({
   dialect: "postgresql",
-  schema: ["./lib/sekali.ts", "./lib/mirror.ts", "./lib/billing.ts"],
+  schema: ["./lib/sekali.ts", "./lib/billing.ts"],
   dbCredentials: { url: process.env.DATABASE_URL ?? "" },
 });

@@ -12,8 +12,7 @@ use Illuminate\Database\Eloquent\Model;
  * @property string $id
  * @property string $email
  * @property string $plan
- * @property ?string $subscription_id the one that pays for the plan
- * @property int $credits
+ * @property int $credits negative if spent credits were refunded
  */
 class Customer extends Model
 {

@@ -13,14 +13,11 @@ return new class extends Migration {
             $table->string('id')->primary();
             $table->string('email');
             $table->string('plan')->default('free');
-            $table->string('subscription_id')->nullable();
             $table->integer('credits')->default(0);
             $table->timestamps();
         });
-        Schema::create('credit_packs', function (Blueprint $table): void {
+        Schema::create('credit_grants', function (Blueprint $table): void {
             $table->string('id')->primary();
-            $table->string('customer_id');
-            $table->foreign('customer_id')->references('id')->on('customers');
             $table->integer('credits');
             $table->timestamps();
         });
@@ -28,7 +25,7 @@ return new class extends Migration {
 
     public function down(): void
     {
-        Schema::drop('credit_packs');
+        Schema::drop('credit_grants');
         Schema::drop('customers');
     }
 };

@@ -4,14 +4,22 @@ declare(strict_types=1);
 
 namespace Tests\Feature;
 
+use App\BillingRules;
 use App\Models\Customer;
-use App\Models\StripeSubscription;
 use Illuminate\Foundation\Testing\DatabaseTransactions;
 use Sekali\App\Handlers;
+use Sekali\App\Outcome;
+use Sekali\App\Reject;
 use Sekali\App\Testing;
-use Sekali\App\Wait;
 use Tests\TestCase;
 
+/**
+ * @phpstan-import-type State from BillingRules
+ * @phpstan-type Cases = array{
+ *     rules: list<array{about: string, state: State, expected: string}>,
+ *     history: list<array{about: string, state: State, changes: list<string>, account: string, receipts: int}>
+ * }
+ */
 final class StripeTest extends TestCase
 {
     use DatabaseTransactions;
@@ -20,58 +28,62 @@ final class StripeTest extends TestCase
     {
         parent::setUp();
         $this->artisan('migrate');
-        Customer::query()->create(['id' => 'cus_1', 'email' => 'buyer@example.com']);
     }
 
-    public function testTheEndOfAnOldSubscriptionLeavesThePlanOfTheNewOne(): void
+    public function testTheRules(): void
     {
-        self::assertSame('pro', $this->subscribe('sub_old', 'price_Pro', 'active'));
-        self::assertSame('pro', $this->subscribe('sub_new', 'price_Basic', 'active'));
-        self::assertSame('basic', $this->subscribe('sub_old', 'price_Pro', 'canceled'));
+        foreach ($this->cases()['rules'] as $case) {
+            try {
+                $found = BillingRules::planOf($case['state']);
+                foreach (BillingRules::purchasesOf($case['state'], 1000) as $purchase) {
+                    $found .= ", {$purchase['id']} {$purchase['credits']}" . ($purchase['isOld'] ? ' old' : '');
+                }
+            } catch (Reject) {
+                $found = 'rejected';
+            }
+            self::assertSame($case['expected'], $found, $case['about']);
+        }
     }
 
-    public function testOnlyAPaidPackCountsAndOnlyOnce(): void
+    public function testEachDifferenceIsBookedOnce(): void
     {
-        self::assertSame([0, []], $this->checkOut('completed', 'cs_1', 'paid', ['mode' => 'subscription']));
-        self::assertSame([0, []], $this->checkOut('completed', 'cs_2', 'unpaid'));
-        self::assertSame([0, []], $this->checkOut('completed', 'cs_3', 'no_payment_required'));
-        self::assertSame([0, []], $this->checkOut('completed', 'cs_4', 'paid', ['amount_total' => 0]));
-        self::assertSame([100, ['sendReceipt']], $this->checkOut('async_payment_succeeded', 'cs_2', 'paid'));
-        self::assertSame([100, []], $this->checkOut('completed', 'cs_2', 'paid'));
+        config(['billing.start' => '1000']);
+        /** @var Customer $customer */
+        $customer = Customer::query()->create(['id' => 'cus_1', 'email' => 'buyer@example.com']);
+        foreach ($this->cases()['history'] as $step) {
+            $outcome = $this->deliver('sekali.customer', $step['state']);
+            $customer->refresh();
+            $found = [$outcome->changes, "$customer->plan $customer->credits", count($outcome->tasks)];
+            self::assertSame([$step['changes'], $step['account'], $step['receipts']], $found, $step['about']);
+        }
     }
 
-    public function testAnUnknownCustomerWaits(): void
+    public function testNothingRunsWithoutAStartTime(): void
     {
-        $this->expectException(Wait::class);
-        $this->subscribe('sub_other', 'price_Pro', 'active', 'cus_unknown');
+        config(['billing.start' => null]);
+        $this->expectExceptionMessage('BILLING_START');
+        $this->deliver('sekali.customer', ['customer' => ['id' => 'cus_1']]);
     }
 
-    /** Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan. */
-    private function subscribe(string $id, string $price, string $status, string $customer = 'cus_1'): mixed
+    public function testAPurchaseWithoutACustomerIsRejected(): void
     {
-        $items = ['data' => [['price' => ['id' => $price]]]];
-        $object = ['id' => $id, 'customer' => $customer, 'status' => $status, 'created' => 1, 'items' => $items];
-        StripeSubscription::query()->updateOrCreate(['id' => $id], ['customer' => $customer, 'data' => $object]);
-        $payload = ['data' => ['object' => $object]];
-        Testing::deliver($this->webhooks(), 'stripe', 'customer.subscription.updated', $payload, ['entity' => $id]);
-        return Customer::query()->whereKey('cus_1')->value('plan');
+        $session = ['mode' => 'payment', 'payment_status' => 'paid', 'customer' => null];
+        $this->expectException(Reject::class);
+        $this->deliver('checkout.session.completed', ['data' => ['object' => $session]]);
     }
 
-    /**
-     * @param array<string, mixed> $changes
-     * @return list<mixed> the customer's credits, and the tasks that ran
-     */
-    private function checkOut(string $type, string $id, string $status, array $changes = []): array
+    /** @param array<mixed> $payload */
+    private function deliver(string $type, array $payload): Outcome
     {
-        $object = ['id' => $id, 'customer' => 'cus_1', 'mode' => 'payment', 'payment_status' => $status];
-        $payload = ['data' => ['object' => $changes + $object + ['amount_total' => 500]]];
-        $outcome = Testing::deliver($this->webhooks(), 'stripe', "checkout.session.$type", $payload);
-        return [Customer::query()->whereKey('cus_1')->value('credits'), $outcome->tasks];
+        /** @var Handlers $webhooks */
+        $webhooks = app(Handlers::class);
+        return Testing::deliver($webhooks, 'stripe', $type, $payload);
     }
 
-    private function webhooks(): Handlers
+    /** @return Cases */
+    private function cases(): array
     {
-        /** @var Handlers */
-        return app(Handlers::class);
+        /** @var Cases */
+        return json_decode((string) file_get_contents(__DIR__ . '/billing-cases.json'), true);
     }
 }

@@ -1,71 +1,67 @@
 # frozen_string_literal: true
 
-# Sekali calls these for each webhook. They get its secret from the variable SEKALI_APP_SECRET.
+# Sekali calls these for each webhook. They get their settings from the variables SEKALI_APP_SECRET and SEKALI_URL.
+#
+# On the page after Checkout, and when you link an account late, call WebhookHandlers.refresh("stripe", customer.id).
+# If that fails, go on: the payment's webhook does the same work.
 class WebhookHandlers < Sekali::Handlers
-  PACK = 100 # the credits for a one-time payment. Refunds are left to you
   CHECKOUT = %w[checkout.session.completed checkout.session.async_payment_succeeded].freeze
-  CUSTOMER = %w[customer.created customer.updated].freeze
 
-  # An old subscription may end after a new one began, so the plan is derived from all of them.
-  # Imports call this too, and would drop a task, so it schedules none.
-  latest :derive_plan, source: "stripe", types: "customer.subscription.*", group: "subscription" do |event|
-    subscriptions = StripeSubscription.where(customer: customer_id(event)).map(&:data)
-    raise Reject, "the mirror lacks this subscription; does Sekali write to this database?" if subscriptions.empty?
+  # Gets the customer's whole state after each change of plan or money, and returns what it has changed.
+  latest :update_account, source: "stripe", types: "sekali.customer" do |event|
+    start = start_time
+    customer = Customer.find_by(id: event.payload[:customer][:id])
+    return [] if customer.nil? # `refresh` catches up when the account is linked
 
-    plan, subscription = Plan.of(subscriptions)
-    customer = Customer.find_by(id: customer_id(event))
-    customer&.update!(plan:, subscription_id: subscription&.fetch("id"))
-    is_owed = subscription && customer.nil?
-    raise Wait, "#{customer_id(event)} is not linked to a user yet" if is_owed && event.waited < 1.hour
-  end
-
-  # Two events can report one purchase, so it is recorded under the session's id.
-  each :add_credits, source: "stripe", types: CHECKOUT, when: :paid_pack? do |event|
-    customer = find_customer(event)
-    return if CreditPack.exists?(id: object(event)[:id])
-
-    CreditPack.create!(id: object(event)[:id], customer:, credits: PACK)
-    # This adds in SQL: your other code may spend credits at the same time.
-    customer.increment!(:credits, PACK)
-    event.after(:send_receipt, customer.email, PACK)
+    plan = BillingRules.plan_of(event.payload)
+    changes = plan == customer.plan ? [] : ["plan: #{customer.plan} -> #{plan}"]
+    customer.update!(plan:)
+    changes + BillingRules.purchases_of(event.payload, start).filter_map { |purchase| book(event, customer, purchase) }
   end
 
   task :send_receipt do |_event, to, credits|
     Rails.logger.info("to #{to}: You bought #{credits} credits.") # call your mailer
   end
 
-  # Customers can change their address in Stripe's portal.
-  latest :keep_email, source: "stripe", types: CUSTOMER, group: "customer", when: :email do |event|
-    Customer.find_by(id: object(event)[:id])&.update!(email: email(event))
-  end
+  # A purchase without a customer is in no state, so it becomes a dead letter.
+  each :reject_guest, source: "stripe", types: CHECKOUT, when: :guest_purchase?
 
   private
 
-  # @param event [Sekali::Event]
-  # @return [Hash] the subscription, Checkout Session or customer
-  def object(event) = event.payload[:data][:object]
+  # @return [Integer]
+  def start_time
+    start = ENV.fetch("BILLING_START", "")
+    return start.to_i if start.match?(/\A\d{1,10}\z/)
 
-  # @param event [Sekali::Event]
-  # @return [String, nil]
-  def customer_id(event) = object(event)[:customer]
+    raise "set BILLING_START to the Unix time, in seconds, from which purchases give credits"
+  end
 
+  # Books the difference between what a purchase is worth now and its row.
+  #
   # @param event [Sekali::Event]
-  # @return [String, nil]
-  def email(event) = object(event)[:email].presence
+  # @param customer [Customer]
+  # @param purchase [BillingRules::Purchase]
+  # @return [String, nil] the change
+  def book(event, customer, purchase)
+    # Your earlier code has granted an old purchase, so only its later changes move credits.
+    grant = CreditGrant.create_with(credits: purchase.is_old ? purchase.credits : 0).find_or_create_by!(id: purchase.id)
+    difference = purchase.credits - grant.credits
+    return if difference.zero?
+
+    event.after(:send_receipt, customer.email, difference) if grant.previously_new_record?
+    grant.update!(credits: purchase.credits)
+    customer.increment!(:credits, difference) # in SQL, since your other code may spend credits now
+    format("credits: %<difference>+d for %<id>s", difference:, id: purchase.id)
+  end
 
   # @param event [Sekali::Event]
   # @return [Boolean]
-  def paid_pack?(event)
-    checkout = object(event)
-    checkout[:mode] == "payment" && checkout[:payment_status] == "paid" && checkout[:amount_total] != 0
+  def guest_purchase?(event)
+    session = event.payload[:data][:object]
+    session[:mode] == "payment" && session[:payment_status] != "unpaid" && session[:customer].nil?
   end
 
-  # @param event [Sekali::Event]
-  # @return [Customer]
-  def find_customer(event)
-    id = customer_id(event)
-    raise Reject, "nobody gets this purchase; create Checkout Sessions with a customer" if id.nil?
-
-    Customer.find_by(id:) || raise(Wait, "#{id} is not linked to a user yet")
-  end
+  # @param _event [Sekali::Event]
+  # @return [void]
+  def reject_guest(_event) = raise(Reject, "nobody gets this purchase; create Checkout Sessions with a customer")
 end

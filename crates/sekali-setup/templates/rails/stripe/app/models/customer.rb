@@ -2,5 +2,4 @@
 
 # A user's plan and credits. Link it to your user, and create it together with the customer at Stripe.
 class Customer < ApplicationRecord
-  has_many :credit_packs, dependent: :delete_all
 end

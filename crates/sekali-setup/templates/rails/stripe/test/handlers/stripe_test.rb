@@ -5,38 +5,45 @@ require "test_helper"
 class StripeTest < ActiveSupport::TestCase
   include Sekali::TestHelper
 
-  setup { @customer = Customer.create!(id: "cus_1", email: "buyer@example.com") }
+  CASES = JSON.parse(File.read(File.join(__dir__, "billing-cases.json")))
 
-  test "the end of an old subscription leaves the plan of the new one" do
-    assert_equal "pro", subscribe("sub_old", "price_Pro", "active")
-    assert_equal "pro", subscribe("sub_new", "price_Basic", "active")
-    assert_equal "basic", subscribe("sub_old", "price_Pro", "canceled")
-    assert_raises(Sekali::Wait) { subscribe("sub_other", "price_Pro", "active", customer: "cus_unknown") }
+  setup { @start = ENV.fetch("BILLING_START", nil) }
+  teardown { ENV["BILLING_START"] = @start }
+
+  test "the rules" do
+    CASES["rules"].each { |rule| assert_equal rule["expected"], worth(rule["state"]), rule["about"] }
   end
 
-  test "only a paid pack counts, and only once" do
-    assert_equal [0, []], check_out("completed", "cs_1", "paid", mode: "subscription")
-    assert_equal [0, []], check_out("completed", "cs_2", "unpaid")
-    assert_equal [0, []], check_out("completed", "cs_3", "no_payment_required")
-    assert_equal [0, []], check_out("completed", "cs_4", "paid", amount_total: 0)
-    assert_equal [100, ["send_receipt"]], check_out("async_payment_succeeded", "cs_2", "paid")
-    assert_equal [100, []], check_out("completed", "cs_2", "paid")
+  test "each difference is booked once" do
+    ENV["BILLING_START"] = "1000"
+    customer = Customer.create!(id: "cus_1", email: "buyer@example.com")
+    CASES["history"].each do |step|
+      outcome = deliver(WebhookHandlers, "stripe", "sekali.customer", step["state"])
+      found = [outcome.changes, "#{customer.reload.plan} #{customer.credits}", outcome.tasks.size]
+      assert_equal step.values_at("changes", "account", "receipts"), found, step["about"]
+    end
+  end
+
+  test "nothing runs without a start time in seconds" do
+    state = CASES["history"].first["state"]
+    [nil, "2027-01-01", "1798761600000"].each do |start|
+      ENV["BILLING_START"] = start
+      error = assert_raises(RuntimeError) { deliver(WebhookHandlers, "stripe", "sekali.customer", state) }
+      assert_includes error.message, "BILLING_START"
+    end
+  end
+
+  test "a purchase without a customer is rejected" do
+    payload = { data: { object: { mode: "payment", payment_status: "paid", customer: nil } } }
+    assert_raises(Sekali::Reject) { deliver(WebhookHandlers, "stripe", "checkout.session.completed", payload) }
   end
 
   private
 
-  # Mirrors a subscription as Sekali would, delivers its event, and returns the customer's plan.
-  def subscribe(id, price, status, customer: "cus_1")
-    object = { id:, customer:, status:, created: 1, items: { data: [{ price: { id: price } }] } }
-    StripeSubscription.find_or_initialize_by(id:).update!(customer:, data: object)
-    deliver(WebhookHandlers, "stripe", "customer.subscription.updated", { data: { object: } }, entity: id)
-    @customer.reload.plan
-  end
-
-  # Delivers a Checkout Session, and returns the customer's credits and the tasks that ran.
-  def check_out(type, id, payment_status, mode: "payment", amount_total: 500)
-    object = { id:, customer: "cus_1", mode:, payment_status:, amount_total: }
-    outcome = deliver(WebhookHandlers, "stripe", "checkout.session.#{type}", { data: { object: } })
-    [@customer.reload.credits, outcome.tasks]
+  def worth(state)
+    purchases = BillingRules.purchases_of(state, 1000).map { |one| "#{one.id} #{one.credits}#{' old' if one.is_old}" }
+    [BillingRules.plan_of(state), *purchases].join(", ")
+  rescue Sekali::Reject
+    "rejected"
   end
 end
