@@ -334,7 +334,14 @@ fn changing_tables_while_events_arrive() {
 #[test]
 #[ignore = "needs the programs of the guide"]
 fn handlers_in_django() {
-    with_python("127.0.0.1:8000").play(&handlers_walkthrough());
+    handlers_page().play(&handlers_walkthrough());
+}
+
+fn handlers_page() -> Page {
+    let mut page = with_python("127.0.0.1:8000");
+    let stand_in = format!("127.0.0.1:{}", free_port());
+    page.places.push(("127.0.0.1:8688", stand_in));
+    page
 }
 
 fn handlers_walkthrough() -> String {
@@ -349,7 +356,7 @@ fn the_code_of_the_guides_is_what_init_writes() {
         (
             "use/handler",
             "python",
-            written("django/stripe/webhooks.py"),
+            written("django/stripe/webhooks.py") + &written("django/stripe/billing/rules.py"),
         ),
         ("use/payments", "ts", shop),
     ] {
@@ -522,7 +529,6 @@ mod soak {
     #[test]
     #[ignore = "long: ./soak runs it"]
     fn handlers_in_django_pass_a_whole_storm() {
-        with_python("127.0.0.1:8000")
-            .play(&handlers_walkthrough().replace(" --only duplicates", ""));
+        handlers_page().play(&handlers_walkthrough().replace(" --only duplicates", ""));
     }
 }

@@ -45,10 +45,6 @@ pub(crate) use stores::{on_each_server, on_each_store, tests_on_servers};
 pub(crate) use terminal::at_terminal;
 pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};
 
-/// Creates the table that the migrations of a generated application for Stripe would create.
-pub(crate) const MIRROR_TABLE: &str =
-    include_str!("../../../sekali-setup/templates/sql/billing/mirror.sql");
-
 /// Returns the present time in milliseconds UTC.
 pub(crate) fn now_ms() -> i64 {
     sekali_model::clock::Clock::System.now_ms()

@@ -42,7 +42,7 @@ const TOOLS: [(&str, &str); 4] = [
 /// Django names a table after its application and model.
 const DJANGO_TABLES: [(&str, &str); 5] = [
     ("customers", "billing_customer"),
-    ("credit_packs", "billing_creditpack"),
+    ("credit_grants", "billing_creditgrant"),
     ("products", "shop_product"),
     ("orders", "shop_order"),
     ("payments", "shop_payment"),
@@ -63,23 +63,18 @@ struct Provider {
 
 const STRIPE: Provider = Provider {
     name: "stripe",
-    schema: concat!(
-        include_str!("../../../../sekali-setup/templates/sql/billing/billing.sql"),
-        include_str!("../../../../sekali-setup/templates/sql/billing/mirror.sql"),
-    ),
-    reset: "delete from credit_packs; delete from stripe_subscriptions; delete from customers;
-        insert into customers (id, email, plan, credits) values ('cus_Example1', 'old@example.com', 'free', 0)",
-    check: "select plan, credits, email, (select count(*) from stripe_subscriptions where status = 'canceled') as ended,
-        (select count(*) from credit_packs) as packs from customers",
+    schema: include_str!("../../../../sekali-setup/templates/sql/billing/billing.sql"),
+    reset: "delete from credit_grants; delete from customers;
+        insert into customers (id, email, plan, credits) values ('cus_Example1', 'first@example.com', 'free', 0)",
+    check: "select plan, credits, (select count(*) from credit_grants) as purchases from customers",
     scenarios: &[
-        ("billing", "basic|100|first@example.com|0|1"),
-        ("billing-2024", "basic|100|first@example.com|0|1"),
-        ("resubscribe", "pro|0|first@example.com|1|0"),
-        ("subscription", "free|0|first@example.com|1|0"),
-        ("invoice", "basic|0|first@example.com|0|0"),
-        ("checkout", "free|100|first@example.com|0|1"),
-        ("customer", "free|0|second@example.com|0|0"),
-        ("payment", "free|0|first@example.com|0|0"),
+        ("billing", "basic|100|3"),
+        ("resubscribe", "pro|0|0"),
+        ("subscription", "free|0|1"),
+        ("invoice", "basic|0|1"),
+        ("checkout", "free|100|1"),
+        ("pack-refund", "free|50|1"),
+        ("pack-dispute", "free|100|2"),
     ],
     // Charges for an order without a customer, and objects that have no handler.
     unrelated: &["two-attempts", "two-payments", "refund", "catalog", "dispute", "card"],
@@ -122,6 +117,8 @@ enum Framework {
     Django,
     Fastapi,
     Express,
+    /// Express in a project that has Prisma.
+    Prisma,
     Nextjs,
     /// Next.js in a project that has Drizzle.
     Drizzle,
@@ -146,6 +143,7 @@ impl Framework {
                 "python -m uvicorn main:app --port $PORT",
             ),
             Self::Express => ("express", Language::Node, "node server.mjs"),
+            Self::Prisma => ("express", Language::Node, "node_modules/.bin/tsx server.ts"),
             Self::Nextjs | Self::Drizzle => (
                 "nextjs",
                 Language::Node,
@@ -167,7 +165,7 @@ impl Framework {
     fn prepare(self, database: &TestStore, schema: &str) -> String {
         match self {
             Self::Fastapi => return database.url.replace("postgres:", "postgresql+psycopg:"),
-            Self::Nextjs => {
+            Self::Nextjs | Self::Prisma => {
                 let mut library = Command::new(installed("node_modules/.bin/sekali-app"));
                 database.run(&(run(library.args(["schema", "postgresql"])) + "\n" + schema));
             }
@@ -200,12 +198,13 @@ impl Project {
         let (name, language, _) = framework.facts();
         let files = Start::new("");
         let folder = files.folder.path();
-        if framework != Framework::Php {
-            let own = if framework == Framework::Drizzle {
-                "drizzle"
-            } else {
-                name
-            };
+        let own = match framework {
+            Framework::Php => vec![],
+            Framework::Drizzle => vec!["drizzle"],
+            Framework::Prisma => vec!["nextjs", "express-prisma"],
+            _ => vec![name],
+        };
+        for own in own {
             run(Command::new("cp")
                 .arg("-r")
                 .arg(format!("{PROJECTS}/{own}/."))
@@ -255,6 +254,7 @@ impl Project {
             .env("DATABASE_URL", &self.url)
             .env("DATABASE_DSN", pdo_dsn(&self.database.url))
             .env("SEKALI_APP_SECRET", &self.secret)
+            .env("BILLING_START", "0")
             .env("PORT", &self.port)
             .env("PYTHONUNBUFFERED", "1")
             .env("PHP_CLI_SERVER_WORKERS", "4")
@@ -295,16 +295,12 @@ impl Project {
                 .fold(self.files.read("new.toml"), moved),
         );
 
-        // A mirror is in the application's database.
-        let start = if config.contains("env:DATABASE_URL") {
-            let start = self.database.receiver(&config, "");
-            let shared = start
-                .read("sekali.toml")
-                .replace(&self.database.url, &self.url);
-            start.file("sekali.toml", shared)
-        } else {
-            Start::new(&config)
-        };
+        let start = Start::new(&config)
+            .env("STRIPE_API_KEY", "rk_fake_for_tests")
+            .env(
+                "STRIPE_API_URL",
+                &format!("http://127.0.0.1:{}", free_port()),
+            );
         start.env("SEKALI_APP_SECRET", &self.secret).env(
             &format!("{}_WEBHOOK_SECRET", self.preset.to_uppercase()),
             PROVIDER_SECRET,
@@ -408,13 +404,6 @@ fn passes_a_short_storm(framework: Framework, provider: &Provider) {
         provider.scenarios[0],
         &Vec::from_iter(cases.split(' ')),
     );
-    if framework == Framework::Rails {
-        // Sekali could not start on a database that was loaded from a schema with its tables.
-        run(&mut setup.project.shell("bin/rails db:schema:dump"));
-        let schema = setup.project.files.read("db/schema.rb");
-        assert_has(&schema, "sekali_receipts");
-        assert!(!schema.contains("\"webhook_"), "{schema}");
-    }
     if provider.name == "stripe" {
         eventually("the receipt is sent", || {
             setup
@@ -585,6 +574,12 @@ macro_rules! for_each_framework {
 #[ignore = "needs Node"]
 fn billing_with_drizzle() {
     passes_a_short_storm(Framework::Drizzle, &STRIPE);
+}
+
+#[test]
+#[ignore = "needs Node"]
+fn billing_with_express_and_prisma() {
+    passes_a_short_storm(Framework::Prisma, &STRIPE);
 }
 
 for_each_framework! {

@@ -348,7 +348,9 @@ fn kinds_can_be_named_and_added_later() {
 #[test]
 fn imports_reach_handlers_only_with_a_key_and_write_only_a_mirror() {
     let keys = |commands: &[&str]| {
-        let project = Start::new("");
+        let project = Start::new("")
+            .env("DATABASE_URL", "sqlite:app.db")
+            .file("app.db", "");
         let printed = String::from_iter(
             commands
                 .iter()
@@ -364,20 +366,33 @@ fn imports_reach_handlers_only_with_a_key_and_write_only_a_mirror() {
     };
     let both = "write handlers".to_owned();
 
+    // The billing application reads no mirror.
     assert_eq!(
         keys(&["--preset stripe --app django"]),
-        (String::new(), true)
+        (String::new(), false)
     );
     assert_eq!(
-        keys(&["--preset stripe --app django --api-key env:KEY"]),
+        keys(&["--preset stripe --app django --mirror"]),
+        ("write".to_owned(), false)
+    );
+
+    assert_eq!(
+        keys(&["--preset paddle --app django --mirror"]),
         (both.clone(), false)
     );
     assert_eq!(
-        keys(&["--preset stripe --app php", "--add --api-key env:KEY"]),
+        keys(&[
+            "--preset paddle --app php",
+            "--add --mirror",
+            "--add --api-key env:KEY"
+        ]),
         (both.clone(), true)
     );
     assert_eq!(
-        keys(&["--preset stripe --api-key env:KEY", "--add --app php"]),
+        keys(&[
+            "--preset paddle --api-key env:KEY",
+            "--add --app php --mirror"
+        ]),
         (both.clone(), false)
     );
     assert_eq!(

@@ -1,7 +1,7 @@
 //! `init --app` in a project that has files, for a second provider, and for a container.
 
 use super::SECRET;
-use crate::support::{MIRROR_TABLE, ORDERS, Start, TestStore, assert_has};
+use crate::support::{ORDERS, Start, assert_has, now};
 
 fn folder() -> Start {
     [
@@ -9,9 +9,11 @@ fn folder() -> Start {
         "CLERK_WEBHOOK_SECRET",
         "GITHUB_WEBHOOK_SECRET",
         "SEKALI_APP_SECRET",
+        "STRIPE_API_KEY",
     ]
     .iter()
     .fold(Start::new(ORDERS), |start, name| start.env(name, SECRET))
+    .env("STRIPE_API_URL", "http://127.0.0.1:1")
 }
 
 #[test]
@@ -38,11 +40,73 @@ fn a_second_provider_shares_the_application_and_its_secret() {
     assert!(after.starts_with(&before));
     assert_eq!(after.matches("to = \"app\"").count(), 2);
 
-    let store = TestStore::sqlite();
-    store.run(MIRROR_TABLE);
-    start
-        .env("DATABASE_URL", &store.url)
-        .succeeds(&["check", "--strict=all", "--config=new.toml"]);
+    start.succeeds(&["check", "--strict=all", "--config=new.toml"]);
+}
+
+#[test]
+fn billing_reads_customers_and_says_what_that_needs() {
+    let start = folder();
+    let printed = start.succeeds(&["init", "new.toml", "--preset=stripe", "--app=django"]);
+    for needed in [
+        "export STRIPE_API_KEY=",
+        "Checkout Sessions",
+        "export STRIPE_API_URL=https://api.stripe.com",
+        "export SEKALI_URL=",
+        "customer.deleted",
+        "charge.dispute.closed",
+    ] {
+        assert_has(&printed, needed);
+    }
+    let (_, start_time) = printed.split_once("export BILLING_START=").unwrap();
+    let start_time: i64 = start_time.split(' ').next().unwrap().parse().unwrap();
+    assert!((now() - 3600..=now()).contains(&start_time), "{printed}");
+
+    let config = start.read("new.toml");
+    assert_has(&config, "\nfetch_customers = true");
+    assert_has(&config, "url = \"env:STRIPE_API_URL\"");
+    assert_has(&config, "Stripe-Version = ");
+    for needless in ["upsert", "[source.import]", "follow_states", "DATABASE_URL"] {
+        assert!(!config.contains(needless), "{config}");
+    }
+}
+
+#[test]
+fn billing_is_added_to_a_source_whatever_it_has() {
+    for first in [
+        "--preset=clerk",
+        "--preset=stripe",
+        "--preset=stripe --api-key=env:STRIPE_API_KEY",
+        "--preset=stripe --mirror",
+    ] {
+        let start = folder();
+        let line = format!("init new.toml {first}");
+        start.succeeds(&Vec::from_iter(line.split(' ')));
+        let printed = start.succeeds(&["init", "new.toml", "--add", "--preset=stripe", "--app=go"]);
+        assert_has(&printed, "charge.dispute.closed");
+        assert_has(&printed, "Checkout Sessions");
+        assert_has(&start.read("new.toml"), "\nfetch_customers = true");
+        start.succeeds(&["check", "--strict=all", "--config=new.toml"]);
+    }
+}
+
+#[test]
+fn express_follows_the_orm_of_the_project() {
+    for (preset, dependency, handlers, adapter) in [
+        ("stripe", "pg", "webhooks.mjs", "withPg("),
+        ("stripe", "drizzle-orm", "lib/webhooks.ts", "withDrizzle("),
+        ("stripe", "@prisma/client", "lib/webhooks.ts", "withPrisma("),
+        ("midtrans", "prisma", "lib/webhooks.ts", "withPrisma("),
+        ("xendit", "prisma", "lib/webhooks.ts", "withPrisma("),
+        ("clerk", "prisma", "lib/webhooks.ts", "withPrisma("),
+    ] {
+        let package = format!(r#"{{"dependencies": {{"{dependency}": "*"}}}}"#);
+        let start = folder().file("package.json", package);
+        let printed = start.succeeds(&["init", "new.toml", "--preset", preset, "--app=express"]);
+        assert_has(&start.read(handlers), adapter);
+        assert_has(&printed, "webhooks.express");
+        assert_eq!(exists(&start, "pool.mjs"), dependency == "pg", "{printed}");
+        assert!(!exists(&start, "app"), "{printed}");
+    }
 }
 
 #[test]

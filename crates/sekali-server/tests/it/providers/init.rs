@@ -4,7 +4,7 @@
 use sekali_verify::Preset;
 
 use super::secret;
-use crate::support::{MIRROR_TABLE, Start};
+use crate::support::Start;
 
 /// Runs `init` for each preset. Returns the folder, in which the secrets are set, and each file
 /// from its source on.
@@ -56,7 +56,7 @@ fn a_file_for_a_new_table_has_no_warning() {
 #[test]
 fn a_file_for_handlers_has_no_warning_that_it_does_not_accept() {
     let (start, files) = written(|_| "--app express".to_owned());
-    let mut config = "store.setup = 'schema.sql'\n".to_owned();
+    let mut config = String::new();
     let mut accepted = Vec::new();
     let mut destination = "";
     for file in &files {
@@ -69,7 +69,8 @@ fn a_file_for_handlers_has_no_warning_that_it_does_not_accept() {
     }
     config += &format!("[[destination]]{destination}[check]\naccept = {accepted:?}");
     start
-        .file("schema.sql", MIRROR_TABLE)
+        .env("STRIPE_API_KEY", "rk_fake")
+        .env("STRIPE_API_URL", "http://127.0.0.1:1")
         .file("sekali.toml", config)
         .succeeds(&["check", "--strict=all"]);
 }

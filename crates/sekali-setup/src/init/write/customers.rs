@@ -54,7 +54,9 @@ pub(crate) fn summary(preset: &Preset) -> String {
         return String::new();
     };
     let types = Vec::from_iter(reads.event_types().map(String::as_str));
-    let lines = types.chunks(4).map(|line| format!("  {}\n", line.join(" ")));
+    let lines = types
+        .chunks(4)
+        .map(|line| format!("  {}\n", line.join(" ")));
     format!(
         "your endpoint at {} has to send these events, after which the server reads the \
          customer:\n{}\n",
