@@ -25,7 +25,7 @@ mod together;
 mod traps;
 mod units;
 
-pub(crate) use stripe::{KEY, SECRET, Stripe, send};
+pub(crate) use stripe::{KEY, SECRET, Stripe, reply, send};
 
 const SCHEMA: &str = "
 create table if not exists customers (id varchar(64) primary key, email varchar(100), name varchar(100) not null, plan varchar(20));

@@ -193,8 +193,7 @@ struct Project {
 }
 
 impl Project {
-    /// `flags` are further ones for `init`.
-    fn create(framework: Framework, preset: &'static str, schema: &str, flags: &[&str]) -> Self {
+    fn create(framework: Framework, preset: &'static str, schema: &str) -> Self {
         let (name, language, _) = framework.facts();
         let files = Start::new("");
         let folder = files.folder.path();
@@ -210,13 +209,7 @@ impl Project {
                 .arg(format!("{PROJECTS}/{own}/."))
                 .arg(folder));
         }
-        let printed = files.succeeds(
-            &[
-                &["init", "new.toml", "--preset", preset, "--app", name],
-                flags,
-            ]
-            .concat(),
-        );
+        let printed = files.succeeds(&["init", "new.toml", "--preset", preset, "--app", name]);
         let (_, steps) = printed.split_once("export SEKALI_APP_SECRET=").unwrap();
         let (secret, steps) = steps.split_once(' ').unwrap();
 
@@ -254,7 +247,6 @@ impl Project {
             .env("DATABASE_URL", &self.url)
             .env("DATABASE_DSN", pdo_dsn(&self.database.url))
             .env("SEKALI_APP_SECRET", &self.secret)
-            .env("BILLING_START", "0")
             .env("PORT", &self.port)
             .env("PYTHONUNBUFFERED", "1")
             .env("PHP_CLI_SERVER_WORKERS", "4")
@@ -264,11 +256,13 @@ impl Project {
         shell
     }
 
-    fn start_application(&self) -> Group {
+    /// `start_time` is that of the billing application.
+    fn start_application(&self, start_time: i64) -> Group {
         let (.., serve) = self.framework.facts();
         let log = File::create(self.files.folder.path().join("log")).unwrap();
         let mut application = Group::start(
             self.shell(serve)
+                .env("BILLING_START", start_time.to_string())
                 .stdout(log.try_clone().unwrap())
                 .stderr(log),
         );
@@ -280,8 +274,8 @@ impl Project {
         application
     }
 
-    /// Prepares Sekali with the file that `init` has written, after an edit.
-    fn receiver(&self, edit: impl FnOnce(String) -> String) -> Start {
+    /// Returns the file that `init` has written, with the application's port.
+    fn config(&self) -> String {
         // The leading space keeps `Start` from taking the line for the store's URL.
         let moved = |config: String, usual| {
             config.replace(
@@ -289,22 +283,23 @@ impl Project {
                 &format!(" url = \"http://127.0.0.1:{}", self.port),
             )
         };
-        let config = edit(
-            [3000, 8000, 8080]
-                .into_iter()
-                .fold(self.files.read("new.toml"), moved),
-        );
+        [3000, 8000, 8080]
+            .into_iter()
+            .fold(self.files.read("new.toml"), moved)
+            .replace("\nurl = \"env:", "\n url = \"env:")
+    }
 
-        let start = Start::new(&config)
+    /// Prepares Sekali with that file, and with a port for the stand-in of Stripe's API.
+    fn receiver(&self) -> Start {
+        let secret = format!("{}_WEBHOOK_SECRET", self.preset.to_uppercase());
+        Start::new(&self.config())
+            .env("SEKALI_APP_SECRET", &self.secret)
+            .env(&secret, PROVIDER_SECRET)
             .env("STRIPE_API_KEY", "rk_fake_for_tests")
             .env(
                 "STRIPE_API_URL",
                 &format!("http://127.0.0.1:{}", free_port()),
-            );
-        start.env("SEKALI_APP_SECRET", &self.secret).env(
-            &format!("{}_WEBHOOK_SECRET", self.preset.to_uppercase()),
-            PROVIDER_SECRET,
-        )
+            )
     }
 
     fn spelled(&self, sql: &str) -> String {
@@ -335,9 +330,9 @@ struct Setup {
 
 impl Setup {
     fn start(framework: Framework, preset: &'static str, schema: &str) -> Self {
-        let project = Project::create(framework, preset, schema, &[]);
-        let application = project.start_application();
-        let sekali = project.receiver(|config| config).without_api().serve();
+        let project = Project::create(framework, preset, schema);
+        let application = project.start_application(0);
+        let sekali = project.receiver().without_api().serve();
         sekali.start.succeeds(&["check", "--strict"]);
         sekali.start.succeeds(&["destinations", "test", "app"]);
         Self {

@@ -33,7 +33,7 @@ pub(crate) struct Stripe {
     interceptor: Arc<Mutex<Interceptor>>,
 }
 
-pub(super) fn reply(status: u16, body: &Value) -> Reply {
+pub(crate) fn reply(status: u16, body: &Value) -> Reply {
     let date = jiff::fmt::rfc2822::DateTimePrinter::new()
         .timestamp_to_rfc9110_string(&jiff::Timestamp::from_second(now()).unwrap())
         .unwrap();
@@ -128,7 +128,7 @@ impl Stripe {
         self.account.lock().unwrap()
     }
 
-    pub(super) fn intercept(
+    pub(crate) fn intercept(
         &self,
         interceptor: impl FnMut(&TlsRequest) -> Option<Reply> + Send + 'static,
     ) {
@@ -290,7 +290,14 @@ impl Account {
                     let is_hidden = kinds == "subscriptions"
                         && object["status"] == "canceled"
                         && request.parameter("status") != Some("all");
-                    is_own(object) && object["deleted"] != true && matches_active && !is_hidden
+                    let matches_owner = ["customer", "charge"]
+                        .iter()
+                        .all(|name| request.parameter(name).is_none_or(|id| object[name] == id));
+                    is_own(object)
+                        && object["deleted"] != true
+                        && matches_active
+                        && matches_owner
+                        && !is_hidden
                 };
                 page(all[..end].iter().rev().filter(is_listed), len)
             }
