@@ -73,7 +73,7 @@ impl Framework {
         match self {
             // With an ORM, Express gets the TypeScript of Next.js.
             Self::Express if let Some(orm) = orm => Starter {
-                url: self.starter(None).url,
+                url: self.usual_starter().url,
                 steps: match orm {
                     Orm::Prisma => {
                         "# let lib/prisma.ts export your PrismaClient as `prisma`\n\
@@ -88,13 +88,19 @@ impl Framework {
                         app.post(\"/sekali\", webhooks.express)"
                     }
                 },
-                ..Self::Nextjs.starter(None)
+                ..Self::Nextjs.usual_starter()
             },
             Self::Nextjs if let Some(Orm::Drizzle(_)) = orm => Starter {
                 steps: "# exempt /api/sekali from any login middleware",
-                ..self.starter(None)
+                ..self.usual_starter()
             },
+            _ => self.usual_starter(),
+        }
+    }
 
+    /// Returns the starter for a project that shows no ORM.
+    fn usual_starter(self) -> Starter {
+        match self {
             // Python
             Self::Django => Starter {
                 folder: "django",
@@ -267,7 +273,7 @@ impl Framework {
 
     /// Returns the `[[destination]]` table for the framework's development server.
     pub(crate) fn destination(self, in_container: bool) -> String {
-        let url = self.starter(None).url;
+        let url = self.usual_starter().url;
         let address = if in_container {
             format!(
                 "url = \"{}\"     # the machine that runs the container; \

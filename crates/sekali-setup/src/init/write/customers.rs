@@ -69,7 +69,9 @@ pub(crate) fn summary(preset: &Preset) -> String {
 /// such as `date +%s` would move it at every start.
 pub(crate) fn application_steps() -> String {
     format!(
-        "export BILLING_START={}     # for your application: purchases from now on give credits. \
+        "# if a webhook handler of yours is live already, do not set BILLING_START yet, or both would \
+         grant each purchase. Follow \"Switch a Stripe business\" in the manual\n\
+         export BILLING_START={}     # for your application: purchases from now on give credits. \
          Keep this number for ever\n\
          export SEKALI_URL=http://127.0.0.1:8686     # for your application: where `refresh` \
          reaches Sekali",

@@ -87,13 +87,7 @@ pub(crate) async fn generate(
 
     // The file starts with what its reader came for: the source, its secret and its effects.
     let secret = secret_name(id);
-    let head = match preset {
-        Some(preset) => source(init, preset, &secret),
-        None => custom_source(id, &secret),
-    };
-    let mut config = head.trim_start().to_owned();
-    config += "keep_rejected = 5     # how many requests with an invalid signature to keep for \
-        `sekali verify`\n";
+    let mut config = first_source(init, preset, &secret);
     if preset.is_none()
         && let Some(sample) = &sample
         && let Some(plan) = &plan
@@ -264,6 +258,17 @@ fn footer(preset: Option<&Preset>) -> String {
         );
     }
     text
+}
+
+/// Returns the source with which a new file begins, without its effects.
+fn first_source(init: &Init, preset: Option<&Preset>, secret: &str) -> String {
+    let head = match preset {
+        Some(preset) => source(init, preset, secret),
+        None => custom_source(init.source_id(), secret),
+    };
+    head.trim_start().to_owned()
+        + "keep_rejected = 5     # how many requests with an invalid signature to keep for \
+           `sekali verify`\n"
 }
 
 fn custom_source(id: &str, secret: &str) -> String {

@@ -143,9 +143,7 @@ impl Application {
     /// Returns `None` without `--app`, or if the provider gets only a skeleton in that framework.
     pub(crate) fn of(init: &Init) -> Option<Self> {
         const BILLING: &str = "put your own prices into the rules and into billing-cases.json, and \
-            store each customer that you create at Stripe\n\
-            # if a webhook handler of yours is live already, go on with \"Switch a Stripe \
-            business\" in the manual, or both would grant each purchase";
+            store each customer that you create at Stripe";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
 
         let has_shop = !matches!(init.app?, Framework::Rails | Framework::Go);
