@@ -248,11 +248,12 @@ impl Business {
         };
 
         let status = ["active", "past_due", "unpaid"][self.random.usize(..3)];
+        let choice = self.random.u8(..40);
         let update = |fields| vec![self.change("customer.subscription.updated", id, &fields)];
         let purchases = self.customers[number].purchases.len();
         // A debit that is pending at the start time is the old handler's to grant.
         let is_switched = self.age == 0;
-        match self.random.u8(..40) {
+        match choice {
             0..2 => update(json!({ "items": items(price, 1) })),
             2..5 => update(json!({ "status": status })),
             5..7 => vec![self.cancel(id)],
