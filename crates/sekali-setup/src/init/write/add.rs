@@ -422,9 +422,11 @@ impl Draft {
              them as `sekali explain unchecked_tenant` shows"
         );
 
-        self.config.ignore_environments();
-        let has_handlers = self
-            .config
+        // A copy, since a mirror needs the source's own environment.
+        let mut config = Config::parse(&self.text, self.config.path()).context(UNUSUAL)?;
+        config.ignore_environments();
+        config.source.truncate(self.config.source.len());
+        let has_handlers = config
             .sources_without_secrets()?
             .get(&id)
             .is_some_and(|source| source.feeds_app());

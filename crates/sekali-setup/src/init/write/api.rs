@@ -81,7 +81,11 @@ pub(crate) fn tables(
     };
 
     let mut text = format!("{}     # {}\n", key_table(reference), customers::PERMISSION);
-    text += &customers::api_lines(checks.preset, id);
+    text += &customers::url_line(id);
+    // A mirror is imported in the version of its webhooks. States then have the preset's version.
+    if !source.writes_only_mirror {
+        text += &customers::version_lines(checks.preset);
+    }
     text += &checks.reconcile_table();
     if source.writes_only_mirror {
         text += &checks.import_table(SourceUse {

@@ -32,12 +32,17 @@ fn reads(preset: &Preset) -> Option<CustomerReads> {
     ObjectApi::of(Some(preset.name), None).ok()?.customer
 }
 
-/// Returns the further lines of the source's `api` table.
-pub(crate) fn api_lines(preset: &Preset, source: &str) -> String {
-    let mut text = format!(
+/// Returns the line of the source's `api` table that lets a laptop use production's file.
+pub(crate) fn url_line(source: &str) -> String {
+    format!(
         "url = \"env:{}\"     # the provider's API, or the stand-in of `sekali send`\n",
         variable(source, "API_URL")
-    );
+    )
+}
+
+/// Returns the lines of the `api` table that pin the API's version.
+pub(crate) fn version_lines(preset: &Preset) -> String {
+    let mut text = String::new();
     for (name, value) in reads(preset).into_iter().flat_map(|reads| reads.headers) {
         let _ = writeln!(
             text,
@@ -79,7 +84,7 @@ pub(crate) fn application_steps() -> String {
     )
 }
 
-/// Returns the steps that set the API's key, and the variable of [`api_lines`].
+/// Returns the steps that set the API's key, and the variable of [`url_line`].
 pub(crate) fn api_steps(source: &str, reference: &str) -> String {
     format!(
         "  export {}=https://api.stripe.com\n{}",
@@ -95,7 +100,7 @@ pub(crate) fn trial(source: &str) -> String {
          values, with any text as the key:\n  \
          export {}={STAND_IN} BILLING_START=0     # never in production, where 0 would grant all \
          past purchases\n  \
-         sekali send {} billing",
+         sekali send --source {} --scenario billing",
         variable(source, "API_URL"),
         shell_word(source)
     )
