@@ -340,7 +340,7 @@ fn handlers_in_django() {
 fn handlers_page() -> Page {
     let mut page = with_python("127.0.0.1:8000");
     let stand_in = format!("127.0.0.1:{}", free_port());
-    page.places.push(("127.0.0.1:8688", stand_in));
+    page.places.push(("127.0.0.1:8689", stand_in));
     page
 }
 

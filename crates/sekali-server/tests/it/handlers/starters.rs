@@ -69,7 +69,7 @@ const STRIPE: Provider = Provider {
     check: "select plan, credits, (select count(*) from credit_grants) as purchases from customers",
     scenarios: &[
         ("billing", "basic|100|3"),
-        ("resubscribe", "pro|0|0"),
+        ("resubscribe", "pro|500|1"),
         ("subscription", "free|0|1"),
         ("invoice", "basic|0|1"),
         ("checkout", "free|100|1"),

@@ -19,7 +19,7 @@ pub(crate) const PERMISSION: &str = "a restricted key with Read for Customers, S
     Invoices, Checkout Sessions, Charges and Refunds, Disputes, Events and Webhook Endpoints";
 
 /// Where the stand-in of the API listens on a laptop.
-const STAND_IN: &str = "http://127.0.0.1:8688";
+const STAND_IN: &str = "http://127.0.0.1:8689";
 
 /// Sets `fetch_customers` in the source at `index`.
 pub(crate) fn add_key(text: &str, index: usize) -> anyhow::Result<String> {
