@@ -59,6 +59,8 @@ struct Provider {
     /// Scenarios that must change nothing.
     /// A storm needs a change, so they run together with the first of the others.
     unrelated: &'static [&'static str],
+    /// The provider's other scenarios.
+    left_out: &'static [&'static str],
 }
 
 const STRIPE: Provider = Provider {
@@ -76,8 +78,9 @@ const STRIPE: Provider = Provider {
         ("pack-refund", "free|50|1"),
         ("pack-dispute", "free|100|2"),
     ],
-    // Charges for an order without a customer, and objects that have no handler.
-    unrelated: &["two-attempts", "two-payments", "refund", "catalog", "dispute", "card"],
+    unrelated: &[],
+    // They have no purchase of a customer, or not in the shape of the pinned API version.
+    left_out: &["two-attempts", "two-payments", "refund", "catalog", "dispute", "card", "customer", "payment", "billing-2024"],
 };
 
 const MIDTRANS: Provider = Provider {
@@ -96,6 +99,8 @@ const MIDTRANS: Provider = Provider {
         ("payment", "7|order-example-1|1"),
     ],
     unrelated: &[],
+    // Only Midtrans can sign these events.
+    left_out: &["snap"],
 };
 
 const XENDIT: Provider = Provider {
@@ -109,6 +114,7 @@ const XENDIT: Provider = Provider {
     ],
     // The shop handles neither of these APIs.
     unrelated: &["payment-v2", "payment-session"],
+    left_out: &[],
     ..MIDTRANS
 };
 
@@ -417,9 +423,11 @@ fn passes_every_storm(framework: Framework, provider: &Provider) {
         .start
         .fails(&["send", "--source", provider.name, "--scenario", "?"]);
     let (_, offered) = refusal.trim_end().rsplit_once(": ").unwrap();
-    // Only Midtrans can sign the events of `snap`.
     assert_eq!(
-        offered.split(", ").filter(|name| *name != "snap").count(),
+        offered
+            .split(", ")
+            .filter(|name| !provider.left_out.contains(name))
+            .count(),
         provider.scenarios.len() + provider.unrelated.len(),
         "{refusal}"
     );

@@ -68,6 +68,7 @@ fn billing_reads_customers_and_says_what_that_needs() {
     for needless in ["upsert", "[source.import]", "follow_states", "DATABASE_URL"] {
         assert!(!config.contains(needless), "{config}");
     }
+    start.succeeds(&["test", "--config=new.toml"]);
 }
 
 #[test]
