@@ -470,6 +470,11 @@ impl Config {
             .map_err(|error| self.placed(error).into())
     }
 
+    /// Reads a source's `api.key`. Returns `None` if it has none, or if that cannot be read here.
+    pub fn api_key(&self, source: &SourceDefinition) -> Option<Vec<u8>> {
+        self.resolver.secret(&source.api.as_ref()?.key).ok()
+    }
+
     /// Returns whether any source forwards its events to an application.
     pub fn has_forwards(&self) -> bool {
         self.source.iter().any(|source| source.forward.is_some())

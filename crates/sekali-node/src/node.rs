@@ -178,6 +178,12 @@ impl LocalNode {
         });
     }
 
+    /// Sets the addresses at which the sources read their customers.
+    pub(crate) fn set_customer_apis(&self, addresses: BTreeMap<String, String>) {
+        self.report
+            .send_modify(|report| report.customer_apis = addresses);
+    }
+
     /// Sets the sources whose refused deliveries are lost.
     pub(crate) fn set_sources_at_risk(&self, sources: HashSet<String>) {
         self.unrecorded().at_risk = sources;

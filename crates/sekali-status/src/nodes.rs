@@ -60,6 +60,9 @@ pub struct NodeReport {
     /// Its settings that decide where events go. All nodes should agree on them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_settings: Vec<SharedSetting>,
+    /// For each source with `fetch_customers` and `api.url`, the host and port of that URL.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub customer_apis: BTreeMap<String, String>,
 }
 
 /// A node's value of a setting on which all nodes should agree.

@@ -1,7 +1,9 @@
 //! The settings that a node reports, so that `status` can tell if another node has different ones.
 
+use std::collections::BTreeMap;
+
 use sekali_model::fingerprint::payload_hash;
-use sekali_sources::Sources;
+use sekali_sources::{SourceDefinition, Sources};
 use sekali_status::nodes::SettingName;
 use sekali_verify::Environment;
 
@@ -37,6 +39,22 @@ impl Config {
             );
         }
         settings
+    }
+
+    /// Returns the host and port at which each source with `api.url` reads its customers.
+    /// `send` and `storm` look at them before they send made-up events.
+    pub(crate) fn customer_apis(&self) -> BTreeMap<String, String> {
+        let address = |source: &SourceDefinition| {
+            let url: http::Uri = source.api.as_ref()?.url.as_ref()?.parse().ok()?;
+            let usual_port = if url.scheme_str()? == "http" { 80 } else { 443 };
+            let port = url.port_u16().unwrap_or(usual_port);
+            Some((source.id.clone(), format!("{}:{port}", url.host()?)))
+        };
+        let sources = self.source.iter();
+        sources
+            .filter(|source| source.fetches_customers())
+            .filter_map(address)
+            .collect()
     }
 }
 

@@ -169,6 +169,7 @@ impl RunningServices {
             .set_sources_at_risk(at_risk.map(|source| source.id.clone()).collect());
         let shared = config.shared_settings(engine.sources(), process.relays(config));
         process.node.set_shared_settings(shared);
+        process.node.set_customer_apis(config.customer_apis());
         if process.role.receives() {
             receiver.tenants().read_now();
         }

@@ -186,6 +186,11 @@ impl CustomerFetcher {
 }
 
 impl CustomerState {
+    /// Returns the event, for a test that admits it itself.
+    pub fn into_event(self) -> NewEvent {
+        self.event
+    }
+
     /// Returns whether one of the source's effects sends the state to a destination.
     pub fn goes_to(&self, source: &Source, destination: &str) -> bool {
         let headers = headers::read(HEADERS);

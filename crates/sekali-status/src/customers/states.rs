@@ -152,8 +152,6 @@ impl Transaction for ReadNewestState {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const NEWEST: &str = "select seq from webhook_inbox where customer_id = ? and customer_id <> '' and source = ? and scope = ? \
             and event_type = ? and processing_status <> 'erased' order by occurred_at desc, seq desc limit 1";
-        const ANSWERS: &str = "select destination, processing_status, error_message, handler_response from webhook_outbox \
-            where inbox_seq = ? order by seq";
 
         let CustomerKey { source, scope, id } = &self.0;
         let values = [id, source, scope, CUSTOMER_STATE].map(Value::Text);
@@ -168,7 +166,27 @@ impl Transaction for ReadNewestState {
             return Ok(None);
         };
 
-        let number = [seq.into()];
+        Ok(Some(StoredState {
+            seq,
+            position_ns: event.position.occurred_at.unwrap_or_default(),
+            body: event.body.unwrap_or_default(),
+            answers: ReadAnswers(seq).run(conn).await?,
+        }))
+    }
+}
+
+/// Reads what became of the state whose event has this number.
+pub struct ReadAnswers(pub i64);
+
+impl Transaction for ReadAnswers {
+    type Output = Vec<StateAnswer>;
+    const STEP: &'static str = "read the answers to a customer's state";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const ANSWERS: &str = "select destination, processing_status, error_message, handler_response from webhook_outbox \
+            where inbox_seq = ? order by seq";
+
+        let number = [self.0.into()];
         let answers = conn.query(ANSWERS, &number, |row| {
             let changes: Option<String> = row.get("handler_response")?;
             Ok(StateAnswer {
@@ -178,12 +196,7 @@ impl Transaction for ReadNewestState {
                 changes: changes.and_then(|json| serde_json::from_str(&json).ok()),
             })
         });
-        Ok(Some(StoredState {
-            seq,
-            position_ns: event.position.occurred_at.unwrap_or_default(),
-            body: event.body.unwrap_or_default(),
-            answers: answers.await.step(Self::STEP)?,
-        }))
+        answers.await.step(Self::STEP)
     }
 }
 
