@@ -25,6 +25,7 @@ pub mod listen;
 pub mod providers;
 pub mod samples;
 pub mod send;
+mod stand_in;
 pub mod storm;
 mod tenant;
 pub mod test;

@@ -19,6 +19,7 @@ use sekali_verify::{Json, Preset, Verified};
 
 mod assign;
 pub(crate) mod edit;
+mod environment;
 pub(crate) mod ids;
 pub mod input;
 mod payments;
@@ -70,21 +71,47 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     Ok((name, value))
 }
 
+/// The requests that a command sends, and what the provider's API shows meanwhile.
+pub(crate) struct LoadedSamples {
+    pub(crate) requests: Vec<Sample>,
+    /// The API's objects in the form of events, oldest first. Each has the index of the request
+    /// from which on the API shows it. Empty unless the source has `fetch_customers`.
+    pub(crate) api: Vec<(usize, Sample)>,
+}
+
 impl SampleArgs {
     /// Reads the scenario and then the files, and edits their events.
     /// An event gets the header for its id if it lacks one.
+    ///
+    /// `source` is the source that receives them, if that is known.
     pub(crate) fn load(
         &self,
         files: &[PathBuf],
         preset: Option<&Preset>,
+        source: Option<&Source>,
         ids: &IdLocation,
-    ) -> anyhow::Result<Vec<Sample>> {
-        let mut samples = match &self.scenario {
-            Some(name) => scenarios::find(preset, name)?.samples()?,
-            None => Vec::new(),
-        };
+    ) -> anyhow::Result<LoadedSamples> {
+        let has_api = source.is_some_and(|source| source.customer_reads.is_some());
+        let mut samples = Vec::new();
+        let mut api = Vec::new();
+        if let Some(name) = &self.scenario {
+            let scenario = scenarios::find(preset, name)?;
+            samples = scenario.samples()?;
+            if has_api {
+                api = scenario.api_samples(preset)?;
+            }
+            if let Some(source) = source {
+                let shown = api.iter_mut().map(|(_, sample)| sample);
+                environment::follow(source, samples.iter_mut().chain(shown));
+            }
+        }
         for file in files {
-            read_each(file, |sample| samples.push(sample))?;
+            read_each(file, |sample| {
+                if has_api {
+                    api.push((samples.len(), sample.clone()));
+                }
+                samples.push(sample);
+            })?;
         }
         ensure!(
             !samples.is_empty(),
@@ -92,6 +119,10 @@ impl SampleArgs {
             scenarios::offer(preset)
         );
 
+        // The API's objects are edited together with the requests, so that their ids still match.
+        let request_count = samples.len();
+        let (indexes, shown): (Vec<usize>, Vec<Sample>) = api.into_iter().unzip();
+        samples.extend(shown);
         for sample in &mut samples {
             sample
                 .headers
@@ -105,24 +136,38 @@ impl SampleArgs {
         for sample in &mut samples {
             sample.complete(ids)?;
         }
-        Ok(samples)
+
+        let shown = samples.split_off(request_count);
+        Ok(LoadedSamples {
+            requests: samples,
+            api: indexes.into_iter().zip(shown).collect(),
+        })
     }
 
-    /// Loads the samples for a source, each with the events that the source reads from it.
-    /// Fails if the source cannot read a sample.
+    /// Loads the samples for a source.
     pub(crate) fn load_for(
         &self,
         files: &[PathBuf],
         source: &Source,
-    ) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
+    ) -> anyhow::Result<LoadedSamples> {
         let ids = IdLocation::from_sources(source.mapping.all_id_places());
-        let mut loaded = with_events(self.load(files, source.preset, &ids)?, source)?;
-        if !self.is_whole_story(&loaded, source) {
-            for (sample, _) in &mut loaded {
+        self.load(files, source.preset, Some(source), &ids)
+    }
+
+    /// Returns the loaded requests, each with the events that the source reads from it.
+    /// Fails if the source cannot read one.
+    pub(crate) fn events_of(
+        &self,
+        loaded: &LoadedSamples,
+        source: &Source,
+    ) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
+        let mut events = with_events(loaded.requests.clone(), source)?;
+        if !self.is_whole_story(&events, source) {
+            for (sample, _) in &mut events {
                 sample.ending = None;
             }
         }
-        Ok(loaded)
+        Ok(events)
     }
 
     /// Returns the scenario that the loaded events tell, unless the user's edits may have changed

@@ -22,11 +22,15 @@ use sekali_verify::{
 
 use super::samples::ids::IdLocation;
 use super::samples::input::EventInput;
-use super::samples::{self, Sample, SampleArgs};
+use super::samples::{self, LoadedSamples, Sample, SampleArgs};
+use super::stand_in::Story;
 use super::tenant::SigningIdentity;
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
 
+mod customers;
 mod warnings;
+
+use customers::{CustomerReport, CustomerWatch};
 
 /// The arguments of `sekali send`.
 #[derive(Debug, Args)]
@@ -132,7 +136,13 @@ impl SendArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let (target, signer) = self.signer().await?;
-        let (requests, len) = self.requests(&signer)?;
+        let id_header = self.id_header.as_deref();
+        let ids = signer.ids.with_overrides(id_header, self.id.as_ref())?;
+        let edited = self.edited_samples(&signer, &ids)?;
+        let (requests, len) = match &edited {
+            Some(loaded) => self.edited_requests(&signer, loaded),
+            None => self.read_requests(&signer, ids)?,
+        };
         let mut warnings = warnings::SendWarnings::new(signer.source.clone());
         let requests: UnsignedRequests = Box::new(requests.inspect(move |request| {
             if let Ok(request) = request {
@@ -152,6 +162,15 @@ impl SendArgs {
                 .sign_request(first.clone(), Clock::System.now_ms())?;
         }
 
+        // The events of a file may be real, and then the provider knows their customers.
+        let mut watch = None;
+        if self.samples.scenario.is_some()
+            && let (Some(source), Some(loaded)) = (&signer.source, &edited)
+            && let Some(story) = Story::of(source, loaded)?
+        {
+            watch = Some(CustomerWatch::start(self.config.load()?, source, story).await?);
+        }
+
         let signer = Arc::new(signer);
         let path = target.path().to_owned();
         let sign = move |request: Request| sign_now(&signer, &path, &request);
@@ -165,23 +184,27 @@ impl SendArgs {
         let sent = send(&target, requests, sign, rate, &bar, &mut stats).await;
         bar.finish_and_clear();
 
+        let count = stats.count();
+        let per_second = count as f64 / started.elapsed().as_secs_f64();
+        let is_accepted = |(status, _): &(Option<u16>, String)| matches!(status, Some(200..300));
+
+        let mut customers = None;
+        if let Some(watch) = watch
+            && stats.answers.keys().any(is_accepted)
+        {
+            customers = Some(watch.finish().await?);
+        }
+
         // Print the statistics even after an invalid line, so the user knows what was sent before
         // it.
-        let count = stats.count();
         if count > 0 {
-            self.print(
-                &stats,
-                count,
-                count as f64 / started.elapsed().as_secs_f64(),
-            )?;
+            self.print(&stats, count, per_second, customers.as_ref())?;
         }
         sent?;
 
-        let all_accepted = stats
-            .answers
-            .keys()
-            .all(|(status, _)| matches!(status, Some(200..300)));
-        Ok(if all_accepted { DONE } else { FAILED })
+        let all_accepted = stats.answers.keys().all(is_accepted);
+        let is_ok = all_accepted && customers.is_none_or(|report| report.is_ok());
+        Ok(if is_ok { DONE } else { FAILED })
     }
 
     /// Returns where to send and how to sign: as the source in `--source` says, or else as `--url`
@@ -266,18 +289,12 @@ impl SendArgs {
     }
 
     /// Opens the input. Returns its requests, and their number if that is known in advance.
-    fn requests(
+    fn read_requests(
         &self,
         signer: &RequestSigner,
+        ids: IdLocation,
     ) -> anyhow::Result<(UnsignedRequests, Option<usize>)> {
-        let ids = signer
-            .ids
-            .with_overrides(self.id_header.as_deref(), self.id.as_ref())?;
         let copies = self.duplicates.saturating_add(1);
-        if self.samples.scenario.is_some() || !self.samples.set.is_empty() {
-            return self.edited_requests(signer, &ids, copies);
-        }
-
         let url = signer.url.clone();
         let extra_headers = self.samples.headers.clone();
         let prepare = move |text: Bytes| {
@@ -329,23 +346,34 @@ impl SendArgs {
         Ok((Box::new(requests), len))
     }
 
-    /// Returns the requests of a scenario, or of a file that `--set` edits.
-    /// Editing needs all events at once.
-    fn edited_requests(
+    /// Loads a scenario, or a file that `--set` edits, because editing needs all events at once.
+    /// Returns `None` for any other input.
+    fn edited_samples(
         &self,
         signer: &RequestSigner,
         ids: &IdLocation,
-        copies: usize,
-    ) -> anyhow::Result<(UnsignedRequests, Option<usize>)> {
+    ) -> anyhow::Result<Option<LoadedSamples>> {
         let files = if self.samples.scenario.is_some() {
             Vec::new()
+        } else if self.samples.set.is_empty() {
+            return Ok(None);
         } else {
             vec![self.file.clone()]
         };
-        let samples = self.samples.load(&files, signer.preset, ids)?;
+        let source = signer.source.as_deref();
+        self.samples
+            .load(&files, signer.preset, source, ids)
+            .map(Some)
+    }
 
-        let mut requests: Vec<_> = samples
-            .into_iter()
+    /// Returns the requests for loaded samples, and their number.
+    fn edited_requests(
+        &self,
+        signer: &RequestSigner,
+        loaded: &LoadedSamples,
+    ) -> (UnsignedRequests, Option<usize>) {
+        let copies = self.duplicates.saturating_add(1);
+        let mut requests: Vec<_> = (loaded.requests.iter().cloned())
             .map(|sample| Request::post(&signer.url, sample.headers, sample.body))
             .flat_map(|request| iter::repeat_n(request, copies))
             .collect();
@@ -353,10 +381,16 @@ impl SendArgs {
             fastrand::Rng::with_seed(seed).shuffle(&mut requests);
         }
         let len = requests.len();
-        Ok((Box::new(requests.into_iter().map(Ok)), Some(len)))
+        (Box::new(requests.into_iter().map(Ok)), Some(len))
     }
 
-    fn print(&self, stats: &SendStats, count: usize, per_second: f64) -> anyhow::Result<()> {
+    fn print(
+        &self,
+        stats: &SendStats,
+        count: usize,
+        per_second: f64,
+        customers: Option<&CustomerReport>,
+    ) -> anyhow::Result<()> {
         let [median, p99, longest] = stats.times().map(|time| time.as_secs_f64() * 1000.0);
         let answers = stats.answers.iter();
         if self.json {
@@ -369,10 +403,14 @@ impl SendArgs {
                     })
                 })
                 .collect();
-            return output::json(&serde_json::json!({
+            let mut result = serde_json::json!({
                 "sent": count, "per_second": per_second, "answers": answers,
                 "median_ms": median, "p99_ms": p99, "longest_ms": longest,
-            }));
+            });
+            if let Some(customers) = customers {
+                result["customers"] = serde_json::to_value(customers)?;
+            }
+            return output::json(&result);
         }
 
         let rows = answers.map(|((status, outcome), count)| {
@@ -394,6 +432,9 @@ impl SendArgs {
             .any(|(_, outcome)| outcome == "rejected_signature");
         if has_rejected_signature {
             output::line("Run `sekali verify --rejected` to see why a signature was rejected.");
+        }
+        if let Some(customers) = customers {
+            customers.print();
         }
         Ok(())
     }

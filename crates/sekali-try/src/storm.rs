@@ -7,7 +7,8 @@
 //!
 //! A result can be the same in every case and still be wrong, so `ending` compares the calm result
 //! with the scenario's story. If the endpoint is Sekali, the storm also reads its `store`, judges
-//! what the `handlers` answered, and asks them for a `rollback`.
+//! what the `handlers` answered, and asks them for a `rollback`. If its source reads customers,
+//! the storm runs a stand-in of the API, and tests the handlers of those `states`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,6 +29,7 @@ use serde_json::json;
 use super::samples::scenarios::Scenario;
 use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
+use super::stand_in::{StandIn, StandInAddress, Story};
 use super::tenant::SigningIdentity;
 use super::trial::{
     CaseResult, ReportArgs, TrialCase, TrialProgress, TrialReport, unless_interrupted,
@@ -50,6 +52,7 @@ mod repeat;
 mod rollback;
 mod round;
 mod state;
+mod states;
 mod store;
 mod timeline;
 mod verdict;
@@ -214,7 +217,8 @@ impl Storm {
         }
 
         // Load the events, and plan their cases.
-        let events = self.samples.load_for(&self.files, &source)?;
+        let loaded = self.samples.load_for(&self.files, &source)?;
+        let events = self.samples.events_of(&loaded, &source)?;
         ensure!(
             events.len() <= MAX_EVENTS,
             "there are {} events; a storm takes at most {MAX_EVENTS}",
@@ -231,11 +235,28 @@ impl Storm {
         };
         let signer = attacks::Signer::new(&source, identity, signed_url, &events[0].0)?;
 
+        let api = match Story::of(&source, &loaded)? {
+            Some(story) => Some((StandInAddress::of(&self.config.load()?, &source)?, story)),
+            None => None,
+        };
+
         // Find out what is behind the endpoint.
         // By default, only Sekali with handlers gets the rollback case.
         endpoint.await_start(within).await?;
         let probe = Probe::open(self).await?;
         let sekali = self.open_sekali(&source, &endpoint, &events).await?;
+        let mut stand_in = None;
+        if let Some((address, story)) = api {
+            let sekali = sekali
+                .as_ref()
+                .with_context(|| format!("the URL must end with /hooks/{}", source.path))?;
+            let store = sekali
+                .database()
+                .context("could not read Sekali's database")?;
+            address.check_servers(store, &source.id).await?;
+            stand_in = Some(StandIn::start(&address, story).await?);
+        }
+
         let has_handlers = sekali.as_ref().is_some_and(|sekali| sekali.has_handlers);
         if self.only.is_empty() && !has_handlers {
             cases.retain(|case| case.kind != Kind::Rollback);
@@ -262,6 +283,7 @@ impl Storm {
             renewer: renew::Renewer::new(&source, &events, self.as_written)?,
             probe,
             sekali,
+            stand_in,
             endpoint,
             signer,
             within,
@@ -315,6 +337,19 @@ impl Storm {
         };
         if let Some(story) = story {
             ending::report(story, &baseline, player, &mut report.trial);
+        }
+
+        if !baseline.states.is_empty() {
+            progress.step(states::NAME);
+            if !self.play_states(player, &baseline, report).await? {
+                judge.after_cases(player).await.add_to(&mut report.trial);
+                report.trial.has_stopped_early = true;
+                return Ok(());
+            }
+        } else if player.stand_in.is_some() {
+            let why = "none of these events makes Sekali read a customer";
+            let skipped = TrialCase::new(states::NAME, CaseResult::Skipped, why);
+            report.trial.cases.push(skipped);
         }
 
         // Each kind of case gets one line in the report, and ends at its first fault or skipped
@@ -375,6 +410,30 @@ impl Storm {
         Ok(())
     }
 
+    /// Plays and reports the case `states`. Returns `false` if it is a fault.
+    async fn play_states(
+        &self,
+        player: &mut Player<'_>,
+        baseline: &Baseline,
+        report: &mut StormReport,
+    ) -> anyhow::Result<bool> {
+        let verdict = states::play(player, baseline)
+            .await
+            .with_context(|| format!("could not run the case {}", states::NAME))?;
+        let case = match verdict {
+            Verdict::Right(_) => TrialCase::new(states::NAME, CaseResult::Ok, states::PASSED),
+            Verdict::Skipped(reason) => TrialCase::new(states::NAME, CaseResult::Skipped, reason),
+            Verdict::Fault(fault) => {
+                let (fault, round) = *fault;
+                let repeat = Some(repeat::command(self, &player.probe, None));
+                report.add_fault(TrialCase { repeat, ..fault }, round);
+                return Ok(false);
+            }
+        };
+        report.trial.cases.push(case);
+        Ok(true)
+    }
+
     async fn play_case(
         &self,
         player: &mut Player<'_>,
@@ -409,7 +468,10 @@ impl Storm {
                 report.trial.notes.extend(baseline.note());
                 return Ok(Some(baseline));
             }
-            Calm::Unchanged(round) => (verdict::unchanged(&round, &self.within), round),
+            Calm::Unchanged(round) => {
+                let has_states = player.stand_in.is_some();
+                (verdict::unchanged(&round, &self.within, has_states), round)
+            }
             Calm::Late(round, names) => (verdict::late(&round, names), round),
             Calm::Lost(round, losses) => (verdict::lost(&round, &losses, &player.names), round),
         };

@@ -111,7 +111,7 @@ impl TestArgs {
     }
 
     async fn prepare_and_test(&self, report: &mut TrialReport) -> anyhow::Result<()> {
-        let subject = TestSubject::read(self)?;
+        let subject = TestSubject::read(self).await?;
         let expected = match &self.expect {
             Some(path) if !self.update => Some(expect::read(path)?),
             _ => None,
@@ -141,11 +141,16 @@ impl TestArgs {
         expected: Option<rows::TableContents>,
         report: &mut TrialReport,
     ) -> anyhow::Result<()> {
-        let len = subject.events.len();
-        let orders = match self.shuffles {
+        let states = subject.events.iter().filter(|event| event.is_state());
+        let len = subject.events.len() - states.count();
+        let mut orders = match self.shuffles {
             None if len <= orders::MAX_EXHAUSTIVE => orders::all(&Vec::from_iter(0..len)),
             count => orders::sample(len, self.seed, count.map_or(SHUFFLES, usize::from)),
         };
+        // Whatever the order, a customer's last read comes after all of its events.
+        for order in &mut orders {
+            order.extend(len..subject.events.len());
+        }
 
         let runner = Runner::start(subject, sandbox, &self.ignore).await?;
         let found = OrderSearch::run(runner, &orders).await?;

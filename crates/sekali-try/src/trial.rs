@@ -20,11 +20,16 @@ use super::traffic;
 
 pub(crate) mod command;
 mod junit;
+pub(crate) mod mark;
 pub(crate) mod noise;
 pub(crate) mod orders;
 
 /// The exit code of a run that could not be completed.
 pub const COULD_NOT_RUN: u8 = 2;
+
+/// The remedy if a customer's state counts each time it is read.
+pub(crate) const LEDGER: &str = "every state has all of the customer's purchases. Store what you \
+    have granted for each purchase, and book only the difference";
 
 /// What happened to an event that the replay guard dropped, and the remedy.
 pub(crate) const DROPPED_AS_REPLAY: (&str, &str) = (

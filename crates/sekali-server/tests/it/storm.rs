@@ -9,6 +9,7 @@ use sekali_testkit::{free_port, program};
 use crate::support::{Group, Start, TestStore, asked, assert_has, at_once};
 use crate::test_command::Ended;
 
+mod customers;
 mod guards;
 mod itself;
 mod losses;

@@ -7,6 +7,7 @@ use crate::support::{Kind, Start, TestStore, assert_has};
 
 mod advice;
 mod comparing;
+mod customers;
 mod database;
 mod faults;
 mod input;

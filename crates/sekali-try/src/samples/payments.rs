@@ -109,6 +109,7 @@ impl PaymentScenario {
                 let fill = |template: &str| fill_in(template, state, number, *attempt);
                 ScenarioEvent {
                     like: None,
+                    api: Vec::new(),
                     ending,
                     decides: has_one_final_event && ending == Some(FinalState::Final),
                     headers: self
@@ -126,6 +127,7 @@ impl PaymentScenario {
             outcome: outcome.to_owned(),
             tests: self.tests.clone(),
             shaped_after: None,
+            api_like: None,
             event: events.collect(),
         }
     }

@@ -13,7 +13,11 @@
 //! event that `decides` it, if one is marked: that event must show in the result, and later events
 //! must not undo it.
 //!
-//! A released scenario never changes, because users' expected files hold its values.
+//! For a source with `fetch_customers`, a stand-in of the API shows the objects of the events. Each
+//! `[[scenario.event.api]]` adds what only the API has from that event on: another object, or
+//! further members of one. It is written like an event, but is never sent.
+//!
+//! The events of a released scenario never change, because users' expected files hold their values.
 //! Put a fuller story into a new one.
 //!
 //! A provider of payments also has `[payments]`, which `samples::payments` turns into scenarios.
@@ -87,6 +91,9 @@ const FILES: &[(&str, &str)] = files![
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ScenarioFile {
+    /// How the provider's API keys for real money begin.
+    #[serde(default)]
+    live_keys: Vec<String>,
     /// The headers of every event.
     #[serde(default)]
     headers: HashMap<String, String>,
@@ -113,6 +120,9 @@ pub struct Scenario {
     /// The public sample or SDK type that its events were compared with.
     /// The objects in `tests` then count as checked.
     pub(crate) shaped_after: Option<String>,
+    /// Set if the API shows another scenario's objects, event by event. That one tells the same
+    /// story in the API version that Sekali requests.
+    pub(super) api_like: Option<String>,
     pub(super) event: Vec<ScenarioEvent>,
 }
 
@@ -130,6 +140,9 @@ pub(super) struct ScenarioEvent {
     /// undo.
     #[serde(default)]
     pub(super) decides: bool,
+    /// What only the API shows from this event on.
+    #[serde(default)]
+    pub(super) api: Vec<ScenarioEvent>,
 }
 
 /// What an event says about the end of its story.
@@ -147,15 +160,22 @@ pub enum FinalState {
 
 /// Lists the scenarios of a preset.
 pub(crate) fn of(preset: &Preset) -> &'static [Scenario] {
-    static PARSED: [OnceLock<Vec<Scenario>>; FILES.len()] = [const { OnceLock::new() }; _];
-    let Some(index) = FILES.iter().position(|(name, _)| *name == preset.name) else {
-        return &[];
-    };
-    let (name, text) = FILES[index];
-    PARSED[index].get_or_init(|| parse(name, text))
+    file(preset).map_or(&[], |file| &file.scenario)
 }
 
-fn parse(name: &str, text: &str) -> Vec<Scenario> {
+/// Lists the prefixes of a provider's live API keys.
+pub(crate) fn live_keys(preset: &Preset) -> &'static [String] {
+    file(preset).map_or(&[], |file| &file.live_keys)
+}
+
+fn file(preset: &Preset) -> Option<&'static ScenarioFile> {
+    static PARSED: [OnceLock<ScenarioFile>; FILES.len()] = [const { OnceLock::new() }; _];
+    let index = FILES.iter().position(|(name, _)| *name == preset.name)?;
+    let (name, text) = FILES[index];
+    Some(PARSED[index].get_or_init(|| parse(name, text)))
+}
+
+fn parse(name: &str, text: &str) -> ScenarioFile {
     let mut file: ScenarioFile = toml::from_str(text)
         .unwrap_or_else(|problem| panic!("the scenarios of {name} cannot be read: {problem}"));
     if let Some(payments) = &file.payments {
@@ -166,11 +186,15 @@ fn parse(name: &str, text: &str) -> Vec<Scenario> {
         .scenario
         .iter_mut()
         .flat_map(|scenario| &mut scenario.event);
-    for event in events {
+    let complete = |event: &mut ScenarioEvent| {
         event.like = event.like.as_ref().map(|name| file.objects[name].clone());
         event.headers.extend(file.headers.clone());
+    };
+    for event in events {
+        complete(event);
+        event.api.iter_mut().for_each(complete);
     }
-    file.scenario
+    file
 }
 
 /// Finds the scenario for a table that holds one of the preset's objects.
@@ -223,25 +247,58 @@ impl Scenario {
 
     /// Returns the scenario's events, in the order in which they happen.
     pub fn samples(&self) -> anyhow::Result<Vec<Sample>> {
-        let sample = |(number, event): (usize, &ScenarioEvent)| {
-            let body = match &event.like {
-                Some(like) => {
-                    let mut body = Json::parse(like.as_bytes())?;
-                    merge(&mut body, Json::parse(event.body.as_bytes())?);
-                    body.to_string()
+        let events = (1..).zip(&self.event);
+        events
+            .map(|(number, event)| event.sample(number, None))
+            .collect()
+    }
+
+    /// Returns what the API shows, in the form of events, oldest first.
+    /// Each comes with the index of the event from which on the API shows it.
+    pub(super) fn api_samples(
+        &self,
+        preset: Option<&Preset>,
+    ) -> anyhow::Result<Vec<(usize, Sample)>> {
+        if let Some(other) = &self.api_like {
+            return find(preset, other)?.api_samples(preset);
+        }
+
+        let mut samples = Vec::new();
+        for (index, event) in self.event.iter().enumerate() {
+            samples.push((index, event.sample(index + 1, None)?));
+            for shown in &event.api {
+                samples.push((index, shown.sample(index + 1, Some(event))?));
+            }
+        }
+        Ok(samples)
+    }
+}
+
+impl ScenarioEvent {
+    /// Builds the request. What only the API shows gets the id, type and time of its `parent`.
+    fn sample(&self, number: usize, parent: Option<&Self>) -> anyhow::Result<Sample> {
+        let body = match &self.like {
+            Some(like) => {
+                let mut body = Json::parse(like.as_bytes())?;
+                if let Some(parent) = parent
+                    && let Json::Object(mut members) = Json::parse(parent.body.as_bytes())?
+                {
+                    members.retain(|(_, value)| !matches!(value, Json::Object(_)));
+                    merge(&mut body, Json::Object(members));
                 }
-                // A body that is not JSON, such as a form, is used as it is.
-                None => Json::parse(event.body.as_bytes())
-                    .map_or_else(|_| event.body.clone(), |json| json.to_string()),
-            };
-            Ok(Sample {
-                place: format!("event {number}"),
-                headers: HeaderMap::try_from(&event.headers)?,
-                body: body.into(),
-                ending: event.ending,
-            })
+                merge(&mut body, Json::parse(self.body.as_bytes())?);
+                body.to_string()
+            }
+            // A body that is not JSON, such as a form, is used as it is.
+            None => Json::parse(self.body.as_bytes())
+                .map_or_else(|_| self.body.clone(), |json| json.to_string()),
         };
-        (1..).zip(&self.event).map(sample).collect()
+        Ok(Sample {
+            place: format!("event {number}"),
+            headers: HeaderMap::try_from(&self.headers)?,
+            body: body.into(),
+            ending: self.ending,
+        })
     }
 }
 

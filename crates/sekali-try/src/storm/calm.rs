@@ -5,12 +5,14 @@
 //! works, and what differs anyway, such as a time of creation.
 //!
 //! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it
-//! have run, and none may be [skipped as late](super::late) or [lost].
+//! have run, and none may be [skipped as late](super::late) or [lost]. If it reads customers, the
+//! stand-in of the API follows the story, and each event also waits for the state of the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use sekali_model::event::NewEvent;
 use tokio::time::Instant;
 
 use super::endpoint::{Answer, gist};
@@ -18,6 +20,7 @@ use super::late::{self, Stored};
 use super::lost::{self, Loss};
 use super::round::{Baseline, MIN_QUIET, Player, Round, RoundResult, Route};
 use super::state::{State, Varying};
+use super::store::Fate;
 use crate::trial::shortened;
 
 /// The least time for which the first result has to last.
@@ -51,6 +54,8 @@ struct Observed {
     stored: Vec<Stored>,
     /// Empty if the endpoint is not Sekali.
     losses: Vec<Loss>,
+    /// The states of customers, oldest first.
+    states: Vec<Fate>,
     /// Whether an event was sent before the one before it was handled.
     has_given_up: bool,
     left_pending: usize,
@@ -100,6 +105,7 @@ async fn warm_up(player: &mut Player<'_>) -> anyhow::Result<()> {
     // The handlers must finish before the next reset.
     // That may take a while if the application has just started.
     round.await_handled(None).await?;
+    round.await_states().await?;
     round.await_overtaken_prepares().await?;
     round.await_retries().await?;
 
@@ -149,8 +155,9 @@ async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::
         notes.push(REMEMBERS_STATES.to_owned());
     }
 
-    let mut baseline = compare(player, &first, &second);
-    if first.has_given_up || second.has_given_up {
+    let has_given_up = first.has_given_up || second.has_given_up;
+    let mut baseline = compare(player, &first, second);
+    if has_given_up {
         notes.push(MAY_OVERLAP.to_owned());
         baseline = baseline.context(MAY_OVERLAP);
     }
@@ -158,7 +165,7 @@ async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::
 }
 
 /// Learns from two calm rounds what the right result is.
-fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::Result<Baseline> {
+fn compare(player: &Player<'_>, first: &Observed, second: Observed) -> anyhow::Result<Baseline> {
     let one = &first.played.found;
     let other = &second.played.found;
     let mut varying = Varying::new();
@@ -214,6 +221,7 @@ fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::
         has_handlers,
         routes: routes.collect(),
         left_pending: second.left_pending,
+        states: second.states,
     })
 }
 
@@ -244,9 +252,13 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     let mut places = BTreeMap::new();
 
     for event in 0..len {
+        if let Some(stand_in) = &round.player.stand_in {
+            stand_in.show_at(event);
+        }
         round.send_all([event]).await?;
         round.retry().await?;
         expect_accepted(&round)?;
+        round.await_states().await?;
 
         // If the endpoint is Sekali, its store shows when the event is finished.
         let accepted = Instant::now();
@@ -301,10 +313,15 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         .iter()
         .map(|sample| sample.events(source))
         .collect::<anyhow::Result<Vec<_>>>()?;
+    let progress = round.read_progress().await?;
     let played = round.end(found.clone(), found);
 
     let mut stored = Vec::new();
+    let mut states = Vec::new();
     if let Some(sekali) = &player.sekali {
+        for state in progress.iter().flat_map(|progress| &progress.states) {
+            states.push(sekali.fate(state.seq).await?);
+        }
         for (seq, place) in places {
             stored.push(Stored {
                 request: place.request,
@@ -315,6 +332,26 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         }
     }
 
+    Ok(Observed {
+        left_pending,
+        played,
+        losses: find_losses(player, &requests, &stored, first),
+        stored,
+        states,
+        has_given_up,
+        before,
+        steps,
+        lag,
+    })
+}
+
+/// Lists the events of a round that Sekali has lost. `first` is the round before it.
+fn find_losses(
+    player: &Player<'_>,
+    requests: &[Vec<NewEvent>],
+    stored: &[Stored],
+    first: Option<&Observed>,
+) -> Vec<Loss> {
     // The store may belong to another server than the endpoint, or the endpoint to the application.
     let has_own_path = player
         .sekali
@@ -323,22 +360,11 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     let is_own =
         |event: &Stored| has_own_path || player.sent_ids.contains_key(&event.fate.event.event_id);
     let earlier = first.iter().flat_map(|first| &first.stored);
-    let losses = if stored.iter().chain(earlier).any(is_own) {
-        lost::find(&requests, &stored)
+    if stored.iter().chain(earlier).any(is_own) {
+        lost::find(requests, stored)
     } else {
         Vec::new()
-    };
-
-    Ok(Observed {
-        left_pending,
-        played,
-        stored,
-        losses,
-        has_given_up,
-        before,
-        steps,
-        lag,
-    })
+    }
 }
 
 /// Adds the events that Sekali has stored for a request, which is the round's last one so far.

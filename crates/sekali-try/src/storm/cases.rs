@@ -8,6 +8,7 @@ use sekali_model::text::counted;
 
 use super::attacks::Attack;
 use super::endpoint::Cut;
+use super::states;
 use crate::trial::orders;
 use crate::trial::orders::DeliveryOrder;
 
@@ -116,7 +117,8 @@ impl Kind {
 pub(super) fn plan(len: usize, seed: u64, only: &[String]) -> anyhow::Result<Vec<StormCase>> {
     let mut cases = all(len, seed);
     let fits = |case: &StormCase, name: &String| case.name == *name || case.kind.name() == name;
-    for name in only {
+    // The case `states` is always played if the source has any, so it is not in the list.
+    for name in only.iter().filter(|name| *name != states::NAME) {
         if !cases.iter().any(|case| fits(case, name)) {
             let names: Vec<&str> = cases.iter().map(|case| &*case.name).collect();
             bail!("--only: there is no case {name}, only {}", names.join(", "));

@@ -15,6 +15,11 @@ pub(super) const STRICT: &str = "write only in the event's transaction, or in a 
     use `tx`, and never the `*sql.DB`. Remove the option `strict` if it is false, \
     and wrap a write that is meant to survive a rollback in `outside`";
 
+pub(super) const DERIVE_FROM_STATE: &str = "derive every value from the state that the handler \
+    gets, because Sekali may skip any but the newest. Correct a purchase that was booked before if \
+    its worth has changed. If the handler has a start time, set it before the events' purchases. \
+    Leave a log of changes out of the check";
+
 /// The rule that a `latest` handler must follow.
 pub(super) const WHOLE_STATE: &str = "a `latest` handler must write the whole state from any one \
     event, because that event may be the only one that runs";

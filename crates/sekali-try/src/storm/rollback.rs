@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use sekali_model::clock::Clock;
-use sekali_model::event::{NewEvent, StoredAnswer};
+use sekali_model::event::{CUSTOMER_STATE, NewEvent, StoredAnswer};
 use sekali_model::headers;
 use sekali_model::order::Position;
 use sekali_model::reason::Reason;
@@ -75,27 +75,33 @@ async fn try_each(
     let mut problem = None;
 
     for (request, sample) in round.with_other_ids().iter().enumerate() {
+        // The customers' states come first, while all of their purchases are still to be booked.
+        let mut trials = Vec::new();
+        if request == 0 {
+            trials = state_trials(baseline, source);
+        }
         let events = sample.events(source)?;
         let routes = baseline
             .routes
             .iter()
             .filter(|route| route.request == request);
-        for route in routes {
-            let Some(event) = events.get(route.part) else {
-                continue;
-            };
+        trials.extend(routes.filter_map(|route| {
+            let event = events.get(route.part)?;
+            Some(Trial::of_event(event, &route.app, &names[request], source))
+        }));
 
+        for trial in trials {
             // Ask the application to run the handlers and roll back.
             let pending = round.work().await?.pending();
             let before = round.check().await?;
-            let reply = match targets[&route.app].roll_back(event, source).await {
+            let reply = match targets[trial.app].roll_back(&trial, source).await {
                 Ok(reply) => reply,
                 Err(too_old) => return Ok(Verdict::Skipped(too_old.to_string())),
             };
 
             // A change that stays is a fault, unless a handler has declared it with `outside`.
             let found = change(round, &before, pending.len()).await?;
-            let name = &names[request];
+            let name = trial.name;
             let report = &reply.report;
             let has_undeclared_change = found.is_some() && report.outside.is_empty();
             if !report.beside.is_empty() || has_undeclared_change {
@@ -123,6 +129,7 @@ async fn try_each(
         round.send_all([request]).await?;
         round.retry().await?;
         round.await_handled(None).await?;
+        round.await_states().await?;
         if round.has_given_up {
             let name = &names[request];
             return Ok(Verdict::Skipped(format!(
@@ -156,8 +163,10 @@ fn targets(
         .filter(|sekali| sekali.has_handlers)
         .context("it needs a config file whose source has handlers")?;
     sekali.database().context("could not read Sekali's store")?;
+    let mut apps = BTreeSet::from_iter(baseline.routes.iter().map(|route| &route.app));
+    apps.extend(baseline.states.iter().flat_map(|state| &state.apps));
     ensure!(
-        !baseline.routes.is_empty(),
+        !apps.is_empty(),
         "Sekali's store shows no event of the calm round that reached a handler"
     );
 
@@ -181,7 +190,6 @@ fn targets(
         anyhow::Ok((app.clone(), Target { handlers, edit }))
     };
 
-    let apps = BTreeSet::from_iter(baseline.routes.iter().map(|route| &route.app));
     apps.into_iter()
         .map(target)
         .collect::<anyhow::Result<_>>()
@@ -209,36 +217,96 @@ async fn change(
     Ok(Some(found))
 }
 
-impl Target {
-    async fn roll_back(&self, event: &NewEvent, source: &Source) -> Result<AppReply, TooOld> {
-        let now_ms = Clock::System.now_ms();
-        let body = match &self.edit {
-            Some(edit) => edit(event.body.clone()),
-            None => event.body.clone(),
-        };
+/// An event for the handlers of one application to roll back.
+struct Trial<'b> {
+    app: &'b App,
+    name: &'b str,
+    message: Message,
+    position: Position,
+}
+
+impl<'b> Trial<'b> {
+    fn of_event(event: &NewEvent, app: &'b App, name: &'b str, source: &Source) -> Self {
         let message = Message {
-            id: String::new(),
-            source: source.id.to_string(),
             scope: event.scope.clone(),
             event_id: event.event_id.clone(),
             event_type: event.event_type.clone(),
             entity_type: event.entity_type.clone(),
             entity_id: event.entity_id.clone(),
-            topic: None,
             headers: headers::read(&event.headers),
-            body,
-            is_stale: false,
-            attempt: 1,
-            received_at: now_ms,
-            traceparent: None,
+            body: event.body.clone(),
+            ..empty_message(source)
         };
+        Self {
+            app,
+            name,
+            message,
+            position: event.position.clone(),
+        }
+    }
+}
 
+/// Returns the states of the calm round, under ids that the application has no receipt for.
+fn state_trials<'b>(baseline: &'b Baseline, source: &Source) -> Vec<Trial<'b>> {
+    let now_ns = Clock::System.now_ms() * 1_000_000;
+    let mut trials = Vec::new();
+    for state in &baseline.states {
+        let event = &state.event;
+        trials.extend(state.apps.iter().map(|app| Trial {
+            app,
+            name: CUSTOMER_STATE,
+            message: Message {
+                scope: event.scope.clone(),
+                event_id: format!("{}-rollback", event.event_id),
+                event_type: event.event_type.clone(),
+                entity_type: event.entity_type.clone(),
+                entity_id: event.entity_id.clone(),
+                body: state.body.clone().unwrap_or_default().into(),
+                ..empty_message(source)
+            },
+            position: Position {
+                occurred_at: Some(now_ns),
+                ..Position::default()
+            },
+        }));
+    }
+    trials
+}
+
+/// Returns a message that has only what no event decides.
+fn empty_message(source: &Source) -> Message {
+    Message {
+        id: String::new(),
+        source: source.id.to_string(),
+        scope: String::new(),
+        event_id: String::new(),
+        event_type: String::new(),
+        entity_type: String::new(),
+        entity_id: String::new(),
+        topic: None,
+        headers: http::HeaderMap::new(),
+        body: bytes::Bytes::new(),
+        is_stale: false,
+        attempt: 1,
+        received_at: Clock::System.now_ms(),
+        traceparent: None,
+    }
+}
+
+impl Target {
+    async fn roll_back(&self, of: &Trial<'_>, source: &Source) -> Result<AppReply, TooOld> {
+        let mut message = of.message.clone();
+        if let Some(edit) = &self.edit {
+            message.body = edit(message.body);
+        }
+
+        let key = sort_key(&of.position, message.received_at);
         let mut trial = AppEvent {
-            version: event.position.version,
-            occurred_at: event.position.occurred_at,
+            version: of.position.version,
+            occurred_at: of.position.occurred_at,
             ..AppEvent::new(message, Some(source))
         };
-        trial.placed.sort_key = sort_key(&event.position, now_ms);
+        trial.placed.sort_key = key;
 
         let reply = self.handlers.ask(&trial, &LibraryAction::Rollback).await?;
         let report = &reply.report;

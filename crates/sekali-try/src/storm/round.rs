@@ -18,8 +18,11 @@ use super::endpoint::{ANSWER_TIMEOUT, Answer, Cut, Endpoint, Exchange, SendMode}
 use super::probe::Probe;
 use super::renew::{Renewed, Renewer};
 use super::state::{State, Varying};
-use super::store::{App, Mark, SekaliStore, Work};
+use super::store::{App, Fate, SekaliStore, Work};
 use crate::samples::Sample;
+use crate::stand_in::StandIn;
+use crate::stand_in::reads::ReadProgress;
+use crate::trial::mark::Mark;
 
 /// The pause before each retry. A provider's own are minutes, but it would not go on for longer
 /// than this in a test.
@@ -31,6 +34,9 @@ pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
 /// The time that Sekali gets to record a handler's answer.
 /// It records them together, twice a second.
 const RECORD_DELAY: Duration = Duration::from_secs(1);
+/// The time that Sekali gets to begin a read. It gathers events for a second, and then keeps to the
+/// provider's rate limit.
+const READ_DELAY: Duration = Duration::from_secs(3);
 /// How long a round waits for events whose `prepare` was overtaken.
 /// Sekali sends them again after 1, 3, 7, 15, 31 and 63 s.
 const MAX_PREPARE_WAIT: Duration = Duration::from_secs(70);
@@ -45,6 +51,8 @@ pub(super) struct Player<'s> {
     pub(super) probe: Probe,
     /// `None` if the endpoint is not Sekali.
     pub(super) sekali: Option<SekaliStore>,
+    /// The provider's API, if the source reads customers.
+    pub(super) stand_in: Option<StandIn>,
     /// The name of each event.
     pub(super) names: Vec<String>,
     /// The ids of each event's entities. A batch has several.
@@ -75,6 +83,8 @@ pub(super) struct Baseline {
     pub(super) has_handlers: bool,
     /// The events that reached a handler.
     pub(super) routes: Vec<Route>,
+    /// The states of customers that the second calm round has brought, oldest first.
+    pub(super) states: Vec<Fate>,
     /// How many events and messages were still pending at the end, such as one that always waits.
     pub(super) left_pending: usize,
 }
@@ -234,6 +244,9 @@ impl<'s> Player<'s> {
             .context("could not clear the last round's payments in Sekali's store")?;
         let began_ms = Clock::System.now_ms();
         self.probe.reset().await?;
+        if let Some(stand_in) = &self.stand_in {
+            stand_in.show_end();
+        }
 
         let mark = match &self.sekali {
             Some(sekali) if sekali.database().is_ok() => Some(sekali.mark().await?),
@@ -326,6 +339,7 @@ impl<'s> Player<'s> {
         }
 
         round.retry().await?;
+        round.await_states().await?;
 
         // If a handler has `prepare` and `lock`, a burst makes some events wait.
         // They belong to this round's result.
@@ -456,6 +470,17 @@ impl Round<'_, '_> {
         Ok(())
     }
 
+    /// Sends each event once, after the handlers of the one before it have run.
+    pub(super) async fn send_in_order(
+        &mut self,
+        order: impl IntoIterator<Item = usize>,
+        baseline: &Baseline,
+    ) -> anyhow::Result<()> {
+        let order = Vec::from_iter(order);
+        let pattern = DeliveryPattern::Sequence(order.clone());
+        self.send_each(order, &pattern, baseline).await
+    }
+
     /// Sends events one after the other, each with the pattern of its case.
     ///
     /// Handlers run concurrently, so each event waits until the one before it has shown its change.
@@ -476,8 +501,12 @@ impl Round<'_, '_> {
             // The refund is sent first, and must have run to make the payment late.
             let is_first_copy = sent.insert(event);
             let overtakes = (0..event).any(|older| !sent.contains(&older));
-            let matters =
-                baseline.is_changed_by(event) || (overtakes && baseline.reaches_handler(event));
+            let reaches_handler = baseline.reaches_handler(event);
+            // A change that came with a customer's state is not awaited. Every read finds the same
+            // objects, so their order cannot matter.
+            let has_own_change =
+                baseline.is_changed_by(event) && (reaches_handler || baseline.states.is_empty());
+            let matters = has_own_change || (overtakes && reaches_handler);
             let is_awaited = is_first_copy && baseline.has_handlers && matters;
 
             let before = if is_awaited {
@@ -571,6 +600,7 @@ impl Round<'_, '_> {
 
             // If Sekali accepted it, the handlers must finish before the check and the next reset.
             self.await_handled(None).await?;
+            self.await_states().await?;
 
             // The check runs after each attack, because a later one may undo this one's change.
             let is_last = event + 1 == len;
@@ -688,6 +718,50 @@ impl Round<'_, '_> {
             sleep(pause_after(began.elapsed())).await;
         }
         Ok(false)
+    }
+
+    /// Reads how far Sekali has got with this round's customers. `None` if it reads none.
+    pub(super) async fn read_progress(&self) -> anyhow::Result<Option<ReadProgress>> {
+        let Player {
+            sekali, stand_in, ..
+        } = &*self.player;
+        let (Some(sekali), Some(_), Some(mark)) = (sekali, stand_in, self.mark) else {
+            return Ok(None);
+        };
+        sekali.read_progress(mark).await.map(Some)
+    }
+
+    /// Waits until Sekali has read the customers of the events so far, and the handlers have
+    /// answered. Fails if a customer cannot be read.
+    pub(super) async fn await_states(&mut self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        let limit = Timeout(self.player.within + READ_DELAY + RECORD_DELAY).get();
+        while !self.has_given_up
+            && let Some(progress) = self.read_progress().await?
+        {
+            if let Some(problem) = progress.problem() {
+                bail!("Sekali could not read a customer from the stand-in of the API: {problem}");
+            }
+            let config = self.player.sekali.as_ref().map(|sekali| &sekali.config);
+            if !progress.is_busy(|to| config.is_some_and(|config| config.is_called(to))) {
+                break;
+            }
+            self.has_given_up = began.elapsed() >= limit;
+            sleep(pause_after(began.elapsed())).await;
+        }
+        Ok(())
+    }
+
+    /// Makes Sekali send the last state of each of this round's customers once more.
+    pub(super) async fn repeat_states(&self) -> anyhow::Result<()> {
+        if let (Some(sekali), Some(stand_in)) = (&self.player.sekali, &self.player.stand_in)
+            && let Some(progress) = self.read_progress().await?
+        {
+            sekali
+                .repeat_states(&progress.states, &stand_in.address)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Waits for the retries that Sekali makes within `--within`, so that they do not reach the

@@ -2,8 +2,10 @@
 //! The store shows when an event is finished, and what became of it.
 //!
 //! [`late`](super::late), [`lost`](super::lost) and [`handlers`](super::handlers) judge what this
-//! module finds. It writes only to make `follow_states` forget the payments of an earlier round.
+//! module finds. It writes only to make `follow_states` forget the payments of an earlier round,
+//! and to repeat a customer's state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use anyhow::{Context as _, anyhow};
 use sekali_db::Store;
 use sekali_engine::apply::side_paths::forget::ForgetPayments;
 use sekali_engine::store::EventFilter;
+use sekali_model::event::CUSTOMER_STATE;
 use sekali_model::reason::{self, Detail, Reason, Status};
 use sekali_node::config::Config;
 use sekali_node::run;
@@ -22,6 +25,10 @@ use sekali_status::reports::failed_calls::{FailedCall, ListFailedCalls};
 use sekali_status::reports::messages::{MessageRow, NewestMessages};
 use sekali_status::reports::{EventRow, ListEvents, ShowEvent};
 use serde::Deserialize;
+
+use crate::stand_in::StandInAddress;
+use crate::stand_in::reads::{self, ReadProgress};
+use crate::trial::mark::{Mark, is_at_work};
 
 /// What every library says if it makes an event wait because its `prepare` was overtaken.
 /// Such a wait ends by itself.
@@ -44,14 +51,8 @@ pub(super) struct SekaliStore {
     pub(super) start: Mark,
 }
 
-/// The sequence numbers of a source's newest event and newest message at some moment.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Mark {
-    event: i64,
-    message: i64,
-}
-
-/// The events since a [`Mark`], oldest first, and their messages to applications.
+/// The events since a [`Mark`], oldest first, and the messages to applications.
+/// The events do not include customers' states.
 #[derive(Default)]
 pub(super) struct Work {
     pub(super) events: Vec<EventRow>,
@@ -68,6 +69,7 @@ pub(super) enum App {
 /// What became of an event.
 pub(super) struct Fate {
     pub(super) event: EventRow,
+    pub(super) body: Option<Vec<u8>>,
     /// Whether Sekali had a newer event of its entity.
     pub(super) is_stale: bool,
     pub(super) effects: Outcome,
@@ -143,8 +145,8 @@ impl SekaliStore {
             has_own_path,
             has_handlers: has_app_messages || has_app_forward,
             has_app_forward,
-            // The rest is room for events that others send meanwhile.
-            window: i64::try_from(events)? * 2,
+            // The rest is room for customers' states, and for events that others send meanwhile.
+            window: i64::try_from(events)? * 4 + 4,
             start: Mark::default(),
         };
         match sekali.mark().await {
@@ -184,13 +186,31 @@ impl SekaliStore {
 
     /// Reads the sequence numbers of the source's newest event and newest message.
     pub(super) async fn mark(&self) -> anyhow::Result<Mark> {
-        let newest = NewestMessages::new(&self.source.id, 0, 1);
-        let messages = self.database()?.read(newest).await?;
-        let events = self.newest_events(1).await?;
-        Ok(Mark {
-            event: events.first().map_or(0, |event| event.seq),
-            message: messages.first().map_or(0, |message| message.seq),
-        })
+        Mark::read(self.database()?, &self.source.id).await
+    }
+
+    /// Reads how far Sekali has got with the customers of the events since a mark.
+    pub(super) async fn read_progress(&self, since: Mark) -> anyhow::Result<ReadProgress> {
+        ReadProgress::read(self.database()?, &self.source.id, since, &BTreeSet::new()).await
+    }
+
+    /// Stores the newest state of each of these states' customers once more, as a new event.
+    pub(super) async fn repeat_states(
+        &self,
+        states: &[EventRow],
+        api: &StandInAddress,
+    ) -> anyhow::Result<()> {
+        let store = self.database()?;
+        let reader = reads::reader(&self.config, &self.source, api)?;
+        let customers = states
+            .iter()
+            .map(|state| reader.customer(&state.scope, &state.entity_id));
+        for customer in BTreeSet::from_iter(customers) {
+            if let Some(copy) = reader.read_stored(store, &customer).await? {
+                reader.store_copy(store, &copy, Duration::ZERO).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn newest_events(&self, limit: i64) -> anyhow::Result<Vec<EventRow>> {
@@ -231,7 +251,7 @@ impl SekaliStore {
     pub(super) async fn work(&self, since: Mark) -> anyhow::Result<Work> {
         // The events come first. One that is finished has its messages by then.
         let mut events = self.newest_events(self.window).await?;
-        events.retain(|event| event.seq > since.event);
+        events.retain(|event| event.seq > since.event && event.event_type != CUSTOMER_STATE);
         events.reverse();
         let mut messages = self.messages(since).await?;
         messages.retain(|message| self.config.is_called(&message.destination));
@@ -291,6 +311,7 @@ impl SekaliStore {
                 .filter_map(|delivery| reason::Outcome::from_code(&delivery.outcome))
                 .collect(),
             unbuilt_messages,
+            body: history.body,
             is_stale: decisions.iter().any(|effect| effect.stale),
             effects: Outcome::of_effects(&decisions),
             handlers: Outcome::of_handlers(&summaries),
@@ -335,10 +356,7 @@ impl Outcome {
 impl Work {
     /// Returns whether Sekali is at work, or has a retry that is due by `until_ms`.
     pub(super) fn is_busy(&self, until_ms: i64) -> bool {
-        let is_busy = |status: &str, reason: &Option<String>, due_at: Option<i64>| {
-            let is_due = reason.is_none() || due_at.is_some_and(|at| at <= until_ms);
-            status == Status::Processing.code() || (is_pending(status) && is_due)
-        };
+        let is_busy = |status, reason, due_at| is_at_work(status, reason, due_at, until_ms);
 
         let has_busy_event = self
             .events

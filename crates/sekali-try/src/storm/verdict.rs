@@ -11,8 +11,9 @@ use super::lost::Loss;
 use super::remedy;
 use super::round::{AttackFault, Baseline, Player, Request, Role, RoundResult};
 use super::state::State;
+use super::states;
 use crate::samples::scenarios::Scenario;
-use crate::trial::{CaseResult, TrialCase, shortened, spelled_apart};
+use crate::trial::{CaseResult, LEDGER, TrialCase, shortened, spelled_apart};
 
 /// How one case has ended.
 pub(super) enum Verdict {
@@ -36,21 +37,24 @@ pub(super) fn calm(baseline: &Baseline, story: Option<&Scenario>) -> TrialCase {
 }
 
 /// Formats the fault of a calm round in which the check never changed.
-pub(super) fn unchanged(played: &RoundResult, within: &str) -> TrialCase {
+pub(super) fn unchanged(played: &RoundResult, within: &str, has_states: bool) -> TrialCase {
     let verdict =
         format!("acknowledged, but never applied: the check did not change within {within}");
     let sent = played.requests.iter().map(|request| request.name.clone());
+    let handled = if has_states {
+        "the type sekali.customer, that its start time is before the events' purchases"
+    } else {
+        "these event types"
+    };
     TrialCase {
         details: vec![
             format!("sent: {}", shortened(sent.collect()).join(", ")),
             format!("it stayed at: {}", played.found.describe()),
         ],
-        remedy: Some(
-            "if the endpoint works, check that it handles these event types, and that the reset \
-             and the check use the same ids as the events (see --set). If it is only slow, raise \
-             --within"
-                .to_owned(),
-        ),
+        remedy: Some(format!(
+            "if the endpoint works, check that it handles {handled}, and that the reset and the \
+             check use the same ids as the events (see --set). If it is only slow, raise --within"
+        )),
         facts: facts("calm", played),
         ..TrialCase::new("calm", CaseResult::Fault, verdict)
     }
@@ -137,6 +141,28 @@ pub(super) fn changed_outside(name: &str, handlers: &[String]) -> String {
         "rollback: a change for {name} stays, and {} used `outside`; a retry repeats such a write",
         handlers.join(", ")
     )
+}
+
+/// Formats a round in which the same state has changed the result a second time.
+pub(super) fn state_applied_twice(played: RoundResult) -> Verdict {
+    let verdict = "the same state, sent once more, changes the result again";
+    states_fault(verdict, LEDGER, played)
+}
+
+/// Formats a round in which the last state alone has left another result than all states in turn.
+pub(super) fn needs_earlier_states(played: RoundResult) -> Verdict {
+    let verdict = "the last state alone gives another result than all states in turn";
+    states_fault(verdict, remedy::DERIVE_FROM_STATE, played)
+}
+
+fn states_fault(verdict: &str, remedy: &str, played: RoundResult) -> Verdict {
+    let case = TrialCase {
+        details: compared(&played),
+        remedy: Some(remedy.to_owned()),
+        facts: facts(states::NAME, &played),
+        ..TrialCase::new(states::NAME, CaseResult::Fault, verdict)
+    };
+    Verdict::Fault((case, played).into())
 }
 
 fn compared(played: &RoundResult) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sekali_db::error::Violation;
 use sekali_db::is_same_table;
-use sekali_model::event::NewEvent;
+use sekali_model::event::{CUSTOMER_STATE, NewEvent};
 use sekali_model::reason::{Outcome, Reason, Status};
 use sekali_model::text::counted;
 use sekali_sources::{Effect, OrderDifference};
@@ -14,11 +14,11 @@ use super::diff::RowDifference;
 use super::rows::{MESSAGES, TableContents, listing};
 use super::runner::{CapturedMessage, DeliveryOutcome};
 use super::search::{DifferingOrders, LossKind, LossOccurrence, SearchResult};
-use super::subject::TestSubject;
+use super::subject::{TestEvent, TestSubject};
 use crate::samples::edit::names_an_id;
 use crate::trial::noise::MaskUnit;
 use crate::trial::{
-    CaseResult, DROPPED_AS_REPLAY, DROPPED_AS_VARIANT, TrialCase, TrialReport, shortened,
+    CaseResult, DROPPED_AS_REPLAY, DROPPED_AS_VARIANT, LEDGER, TrialCase, TrialReport, shortened,
 };
 
 /// The most lost events that the report explains.
@@ -65,9 +65,10 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
                 "a duplicate of {} becomes a dead letter",
                 name(subject, delivery)
             );
+            let is_state = subject.events[delivery.event].is_state();
             faults.push(TrialCase {
                 details: Vec::from_iter(cause(delivery)),
-                remedy: Some(NEEDS_IDS.to_owned()),
+                remedy: Some(if is_state { LEDGER } else { NEEDS_IDS }.to_owned()),
                 ..TrialCase::new("duplicates", CaseResult::Fault, verdict)
             });
         }
@@ -396,7 +397,15 @@ fn remedy(
     writers: &[(usize, &Effect)],
 ) -> String {
     if pair.has_duplicates {
-        return NEEDS_IDS.to_owned();
+        let mut events = pair.runs[0]
+            .order
+            .iter()
+            .map(|index| &subject.events[*index]);
+        let needs_ledger = events.any(TestEvent::is_state)
+            && writers
+                .iter()
+                .any(|(_, effect)| effect.matches(CUSTOMER_STATE));
+        return if needs_ledger { LEDGER } else { NEEDS_IDS }.to_owned();
     }
 
     // If the orders lose different events, that is the cause to fix first.

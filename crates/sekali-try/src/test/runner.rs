@@ -308,6 +308,10 @@ impl<'s> Runner<'s> {
         if tested.has_random_id {
             event.event_id += &clock.now_ms().to_string();
         }
+        // A state has no duplicates. Its repetition is a later read that finds the same objects.
+        if tested.is_state() {
+            event.position.occurred_at = Some(clock.now_ms() * 1_000_000);
+        }
         Delivery {
             source: source.sender.clone(),
             event,
@@ -417,7 +421,9 @@ impl<'s> Runner<'s> {
             }
         }
 
+        // How many states a customer gets depends on chance, so that is no difference.
         messages.sort();
+        messages.dedup_by(|one, other| one == other && self.subject.events[one.index].is_state());
         Ok(messages)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sekali_engine::engine::EngineOptions;
 use sekali_model::clock::Clock;
-use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
+use sekali_model::event::{CUSTOMER_STATE, ClaimedEvent, NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
 use sekali_model::pattern::matches_pattern;
 use sekali_node::config::Config;
@@ -17,6 +17,7 @@ use sekali_sources::{EffectDefinition, EffectValues, Source, Sources};
 use super::{TestArgs, read_text};
 use crate::samples::scenarios::FinalState;
 use crate::samples::{Sample, describe};
+use crate::stand_in::{Story, reads};
 use crate::tenant::NEEDS_QUERY;
 
 /// The tenant of the events if `--tenant` names none. It fits a column of text or of numbers.
@@ -31,6 +32,7 @@ pub(super) struct TestSubject {
     pub(super) source: Arc<Source>,
     /// The requests, as a storm would send them.
     pub(super) samples: Vec<Sample>,
+    /// The events of the requests, and then the last state of each customer that is read.
     pub(super) events: Vec<TestEvent>,
     pub(super) setup: Option<String>,
     /// The name and the text of the `--before` file.
@@ -54,6 +56,11 @@ pub(super) struct TestEvent {
 }
 
 impl TestEvent {
+    /// Returns whether it is a customer's state, which no provider sends.
+    pub(super) fn is_state(&self) -> bool {
+        self.event.event_type == CUSTOMER_STATE
+    }
+
     /// Returns whether the effect with this index matches the event's type and content.
     pub(super) fn is_taken_by(&self, effect: usize) -> bool {
         self.readings[effect]
@@ -86,7 +93,7 @@ impl Forwarder for AcceptingForwarder {
 }
 
 impl TestSubject {
-    pub(super) fn read(test: &TestArgs) -> anyhow::Result<Self> {
+    pub(super) async fn read(test: &TestArgs) -> anyhow::Result<Self> {
         let mut config = test.config.load()?;
         // A scenario is made up, so it belongs to no environment.
         // Events from files keep theirs, so a variable that `environment` names must be set.
@@ -105,8 +112,27 @@ impl TestSubject {
             .before
             .as_ref()
             .map(|path| read_text("--before", path).map(|sql| (path.display().to_string(), sql)));
-        let load = |source: &Source| test.samples.load_for(&test.files, source);
-        let subject = Self::new(config, test.source.as_deref(), load)?;
+        let mut story = None;
+        let load = |source: &Source| {
+            let loaded = test.samples.load_for(&test.files, source)?;
+            story = Story::of(source, &loaded)?;
+            test.samples.events_of(&loaded, source)
+        };
+        let mut subject = Self::new(config, test.source.as_deref(), load)?;
+
+        if let Some(story) = story {
+            for event in reads::last_states(&subject.config, &subject.source, story).await? {
+                let stored = ClaimedEvent::new(&event, &subject.source.id, 0, None, 0);
+                subject.events.push(TestEvent {
+                    name: format!("the state of {}", event.entity_id),
+                    has_random_id: true,
+                    ending: None,
+                    readings: subject.source.readings(&stored),
+                    is_kept_out: false,
+                    event,
+                });
+            }
+        }
         Ok(Self {
             setup: subject.config.setup()?,
             before: before.transpose()?,
@@ -190,6 +216,7 @@ impl TestSubject {
         let mut config = self.config.clone();
         let mut source = config.source_or_only(Some(&self.source.id))?.clone();
         "sekali-test".clone_into(&mut source.id);
+        source.fetch_customers = None;
         source.effect = source
             .effect
             .iter()
