@@ -10,7 +10,7 @@ use sekali_model::clock::Clock;
 use sekali_model::event::{CUSTOMER_STATE, CustomerKey, NewEvent};
 use sekali_node::config::Config;
 use sekali_provider::api::ProviderApi;
-use sekali_provider::customers::{CustomerReader, Urgency};
+use sekali_provider::customers::{CustomerFetcher, Urgency};
 use sekali_sources::Source;
 use sekali_status::customers::open_reads::{ListOpenReads, OpenRead};
 use sekali_status::reports::messages::{MessageRow, NewestMessages};
@@ -119,14 +119,14 @@ pub(crate) fn reader(
     config: &Config,
     source: &Arc<Source>,
     address: &StandInAddress,
-) -> anyhow::Result<CustomerReader> {
+) -> anyhow::Result<CustomerFetcher> {
     let mut definition = config.source_or_only(Some(&source.id))?.clone();
     if let Some(api) = &mut definition.api {
         api.url = Some(format!("http://{}{}", address.socket, address.base_path));
         api.ca_file = None;
     }
     let api = ProviderApi::for_objects(source, &definition, Box::new(|_| Ok(b"fake".to_vec())))?;
-    CustomerReader::new(source.clone(), api).context("the source does not read customers")
+    CustomerFetcher::new(source.clone(), api).context("the source does not read customers")
 }
 
 /// Returns the last states of a story's customers, as a server would store them.
