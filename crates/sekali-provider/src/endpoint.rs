@@ -19,7 +19,7 @@ use sekali_sources::objects::{CustomerReads, EndpointsApi, FetchRules};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_status::health::set_to_test;
-use sekali_status::watch::event_types::ReadDismissed;
+use sekali_status::watch::event_types::{ReadDismissed, open_causes};
 use sekali_verify::Environment;
 use serde_json::value::RawValue;
 
@@ -194,7 +194,7 @@ impl EndpointCheck {
             return Ok(None);
         }
         let dismissed = store.read(ReadDismissed).await?.remove(&*self.source.id);
-        let open = last.open_causes(&dismissed.unwrap_or_default());
+        let open = open_causes(last, &dismissed.unwrap_or_default());
         let since_ms = open
             .keys()
             .map(|cause| last.since.get(cause).unwrap_or(&last.at));

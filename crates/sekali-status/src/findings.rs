@@ -10,8 +10,6 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_sources::SourceDefinition;
 use serde::{Deserialize, Serialize};
 
-use crate::watch::event_types::{Dismissals, is_dismissed};
-
 pub mod missing;
 pub(crate) mod notices;
 pub mod rows;
@@ -101,18 +99,6 @@ pub struct JobFindings {
     pub note: Option<String>,
     /// How many requests the run made.
     pub requests: u64,
-}
-
-impl JobFindings {
-    /// Returns the causes that no operator has dismissed, each with its count.
-    pub fn open_causes(&self, dismissed: &Dismissals) -> BTreeMap<String, u64> {
-        let mut open = self.causes.clone();
-        open.retain(|cause, count| {
-            let since = self.since.get(cause).copied();
-            !is_dismissed(dismissed, cause, *count, since)
-        });
-        open
-    }
 }
 
 /// Reads the findings of a job. They are empty until it has run.

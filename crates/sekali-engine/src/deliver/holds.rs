@@ -133,8 +133,8 @@ impl Relay {
         }
     }
 
-    /// Reads a source's hold, and returns it. If it has ended or become smaller, this wakes all held
-    /// messages. Those that are still held are then put aside again.
+    /// Reads a source's hold, and returns it. If it has ended or become smaller, this wakes all
+    /// held messages. Those that are still held are then put aside again.
     async fn update_hold(&self, source: &Source) -> Result<Option<Hold>> {
         let hold = self.read_hold(source).await?;
         let before = self.held_sources.0.read().await.get(&source.id).cloned();

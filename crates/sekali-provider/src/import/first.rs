@@ -19,7 +19,7 @@ use sekali_engine::store::{
 };
 use sekali_model::backoff::Backoff;
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
-use sekali_status::watch::event_types::ReadDismissed;
+use sekali_status::watch::event_types::{ReadDismissed, open_causes};
 
 use super::report::is_about;
 use super::run::Run;
@@ -220,7 +220,7 @@ impl Importer {
         let key = ProviderJob::Import.key(&source);
         let findings = store.read(ReadFindings(key)).await?;
         let dismissed = store.read(ReadDismissed).await?.remove(&*source);
-        let open = findings.open_causes(&dismissed.unwrap_or_default());
+        let open = open_causes(&findings, &dismissed.unwrap_or_default());
         let mut places = self.mirror_places();
         let has_difference = places.any(|place| open.keys().any(|cause| is_about(cause, place)));
         if has_difference || findings.failure.is_some() {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::findings::unhandled::{ReadUnhandled, UnhandledObject};
 use crate::findings::{JobFindings, NEEDS_ROW, NO_ROW_ADVICE, ProviderJob, ReadFindings};
-use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed};
+use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, open_causes};
 
 /// The most causes or ids that a problem names.
 const MAX_NAMED: usize = 10;
@@ -124,7 +124,7 @@ impl ProviderFacts<'_> {
         // The import jobs are reported together, as one problem.
         let mut rows = JobFindings::default();
         for (job, found) in &self.jobs {
-            let open = found.open_causes(&self.dismissed);
+            let open = open_causes(found, &self.dismissed);
 
             // If the endpoint check is the only job, the API key is meant for the event log, and
             // need not be allowed to read endpoints. So only `doctor` shows the check's note.

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::findings::JobFindings;
+
 mod marks;
 mod report;
 mod shifted;
@@ -129,6 +131,16 @@ pub enum Dismissal {
 
 /// All that an operator has accepted for a source.
 pub(crate) type Dismissals = BTreeSet<Dismissal>;
+
+/// Returns the causes that a job has found and no operator has dismissed, each with its count.
+pub fn open_causes(findings: &JobFindings, dismissed: &Dismissals) -> BTreeMap<String, u64> {
+    let mut open = findings.causes.clone();
+    open.retain(|cause, count| {
+        let since = findings.since.get(cause).copied();
+        !is_dismissed(dismissed, cause, *count, since)
+    });
+    open
+}
 
 /// Returns whether a [`Dismissal::Found`] covers a cause that `count` rows or events have now.
 ///
