@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use sekali_model::event::NewEvent;
-use sekali_sources::objects::{ObjectApi, ObjectDescription};
+use sekali_sources::objects::{CustomerReads, ObjectApi, ObjectDescription, StatePart};
 use serde_json::{Map, Value, json};
 
 /// The value of a filter that every object matches, as in Stripe's `status=all`.
@@ -40,6 +40,28 @@ impl ObjectVersion {
         }
         let value = self.members.get(pointer.strip_prefix('/')?)?;
         value.as_str().map(str::to_owned)
+    }
+
+    /// Returns the change to another object without which no read would find this one.
+    ///
+    /// Example: disputes are listed only for a charge with `disputed: true`, and Stripe sends no
+    /// event about the charge when it sets that.
+    pub(super) fn marked_parent(&self, api: &ObjectApi, reads: &CustomerReads) -> Option<Self> {
+        let lists_own_kind = |part: &&StatePart| {
+            let kind = Objects::kind_listed_at(api, &part.list.path);
+            part.parent.is_some() && kind.is_some_and(|kind| kind.name == self.kind)
+        };
+        let part = reads.parts.iter().find(lists_own_kind)?;
+        let link = reads.link.as_ref()?;
+        let kind = api.object(&link.object)?;
+
+        let mut parent = json!({ kind.id_member(): self.text_of(&self.id, link.at.as_str())? });
+        for (pointer, values) in &part.parent_when {
+            let text = values.first()?;
+            let value = serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into());
+            put(&mut parent, pointer, value);
+        }
+        Self::new(kind, &parent)
     }
 
     /// Takes the object out of an event. Returns `None` if the API does not list its kind.

@@ -46,8 +46,11 @@ impl Story {
         for (request, sample) in &loaded.api {
             let shown_from = first_read_of(*request, &requests, source);
             for event in sample.events(source)? {
-                let version = ObjectVersion::of_event(&source.objects, &event);
-                versions.extend(version.map(|version| (shown_from, version)));
+                if let Some(version) = ObjectVersion::of_event(&source.objects, &event) {
+                    let parent = version.marked_parent(&source.objects, &reads);
+                    versions.push((shown_from, version));
+                    versions.extend(parent.map(|parent| (shown_from, parent)));
+                }
                 customers.extend(event.customer_id.clone().map(|id| key(&event, id)));
             }
         }

@@ -6,7 +6,7 @@
 //!
 //! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it
 //! have run, and none may be [skipped as late](super::late) or [lost]. If it reads customers, the
-//! stand-in of the API follows the story, and each event also waits for the state of the one before.
+//! stand-in of the API follows the story, and each event also waits for the state before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

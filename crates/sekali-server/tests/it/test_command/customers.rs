@@ -154,3 +154,15 @@ parameters = {{ id = "/customer/id", cents = "/charges/0/amount" }}"#
         ],
     );
 }
+
+#[test]
+fn the_events_of_a_file_make_a_state_although_they_only_name_their_customer() {
+    const EVENTS: &str = r#"
+{"id":"evt_1","type":"charge.succeeded","created":1,"data":{"object":{"id":"ch_1","object":"charge","customer":"cus_1","disputed":false}}}
+{"id":"evt_2","type":"charge.dispute.created","created":2,"data":{"object":{"id":"du_1","object":"dispute","charge":"ch_1"}}}
+"#;
+    let store = TestStore::sqlite();
+    let effect = "kind = 'message'\nto = 'states'\ntransform = '[.customer.id, .disputes[].id]'";
+    let tested = Bench::new(&store, "", &source("stripe", effect), EVENTS).test(&[]);
+    tested.expect(0, &[r#"would be sent to states: ["cus_1","du_1"]"#]);
+}
