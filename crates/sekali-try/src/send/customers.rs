@@ -163,7 +163,11 @@ impl StateOutcome {
     fn of_answer(state: &EventRow, answer: &StateAnswer) -> Self {
         Self {
             changes: answer.changes.clone().unwrap_or_default(),
-            ..Self::new(state, answer.status, answer.message.as_deref())
+            ..Self::new(
+                state,
+                Status::from_code(&answer.status),
+                answer.message.as_deref(),
+            )
         }
     }
 
