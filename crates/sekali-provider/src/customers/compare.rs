@@ -32,48 +32,24 @@ pub(super) enum Showing {
 
 /// Compares a state with each event that has asked for it.
 ///
-/// Example: a customer cancels, and undoes that a second later. The state has the value that the
-/// first event has replaced. But it shows the second event, which explains that value.
+/// One event does not explain another. Example: a charge's refunded amount goes from 0 to 300 and
+/// then to 600, and the API still shows 0. The state differs from the second event as a newer one
+/// would, so only the doubt about the first event makes Sekali read again. The price is a few
+/// needless reads if a customer cancels and undoes that at once.
 pub(super) fn compare_all(
     reads: &CustomerReads,
     parts: &StateParts,
     asked: &[AskedRead],
     position_ns: i64,
 ) -> Vec<Showing> {
-    let alone = Vec::from_iter(asked.iter().map(|read| match &read.change {
-        Some(change) => compare(reads, parts, change),
-        None => Showing::Shown,
-    }));
-
-    let is_explained = |read: &AskedRead| {
+    let showing = |read: &AskedRead| {
         let is_old = (read.occurred_at_ns).is_some_and(|at| at < position_ns - LONGEST_LAG_NS);
-        let mut shown = asked
-            .iter()
-            .zip(&alone)
-            .filter(|(_, own)| **own == Showing::Shown);
-        is_old || shown.any(|(other, _)| changes_back(other, read))
+        match read.change.as_ref().map(|own| compare(reads, parts, own)) {
+            Some(Showing::Doubtful) if is_old => Showing::Shown,
+            showing => showing.unwrap_or(Showing::Shown),
+        }
     };
-    let with_others = asked
-        .iter()
-        .zip(&alone)
-        .map(|(read, showing)| match showing {
-            Showing::Doubtful if is_explained(read) => Showing::Shown,
-            _ => *showing,
-        });
-    with_others.collect()
-}
-
-/// Returns whether `later` may have changed back all that `earlier` changed.
-fn changes_back(later: &AskedRead, earlier: &AskedRead) -> bool {
-    let (Some(second), Some(first)) = (&later.change, &earlier.change) else {
-        return false;
-    };
-    second.id == first.id
-        && later.occurred_at_ns >= earlier.occurred_at_ns
-        && first
-            .replaced
-            .keys()
-            .all(|at| second.replaced.contains_key(at))
+    asked.iter().map(showing).collect()
 }
 
 fn compare(reads: &CustomerReads, parts: &StateParts, change: &ExpectedChange) -> Showing {
@@ -188,12 +164,7 @@ mod tests {
             ),
             (
                 Some("active"),
-                vec![overdue.clone(), updated("past_due", "active", 0)],
-                vec![Shown, Shown],
-            ),
-            (
-                Some("active"),
-                vec![overdue, updated("trialing", "active", -1)],
+                vec![overdue, updated("past_due", "unpaid", 1)],
                 vec![Doubtful, Shown],
             ),
             (None, vec![customer_deleted], vec![Lacking]),
