@@ -29,18 +29,29 @@ var (
 
 func main() {
 	open(os.Getenv("DATABASE_URL"))
-	config := sekali.Config{Secret: os.Getenv("SEKALI_APP_SECRET"), OnceTable: "webhook_once"}
+	config := sekali.Config{Secret: os.Getenv("SEKALI_APP_SECRET"), URL: os.Getenv("SEKALI_URL"), OnceTable: "webhook_once"}
 	if !exists("without-mail") {
 		config.Tasks = []sekali.AnyTask{mail}
 	}
 	for _, source := range []string{"shop", "sync"} {
 		config.Handlers = append(config.Handlers, handlersOf(source)...)
 	}
+	config.Handlers = append(config.Handlers, sekali.Latest{
+		Name: "derive", Source: "shop", Types: []string{"sekali.customer"}, Group: "account", Func: funcOf(call.derive),
+	})
 
 	receiver, err := sekali.NewReceiver(db, config)
 	check(err)
 	check(receiver.Migrate(context.Background()))
 	http.Handle("/sekali", receiver)
+	http.HandleFunc("/checkout/", func(w http.ResponseWriter, r *http.Request) {
+		customer := strings.TrimPrefix(r.URL.Path, "/checkout/")
+		changes, err := receiver.Refresh(r.Context(), "shop", customer, &sekali.RefreshOptions{Timeout: time.Minute})
+		if err != nil {
+			changes = []string{err.Error()}
+		}
+		fmt.Fprint(w, strings.Join(changes, "; "))
+	})
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }
 
@@ -101,6 +112,7 @@ type fields struct {
 	Owner       any
 	SecondOwner any `json:"second_owner"`
 	Mails       []string
+	Customer    struct{ ID, Name string }
 	BonusMails  []string `json:"bonus_mails"`
 }
 
@@ -188,6 +200,28 @@ func (c call) keep() error {
 }
 
 func (c call) keepPlan() error { return c.writeState(keyOf(c.Owner), c.State) }
+
+func (c call) derive() error {
+	id, name := c.Customer.ID, c.Customer.Name
+	if exists("broken") {
+		return errors.New("it is broken")
+	}
+	if err := c.sql("insert into ledger values ($1)", id); err != nil {
+		return err
+	}
+	var stored string
+	if err := c.tx.QueryRowContext(c.ctx, spell("select state from states where id = $1"), id).Scan(&stored); err != nil {
+		return err
+	}
+
+	if stored == name {
+		c.event.ReportChanges()
+		return nil
+	}
+	c.event.ReportChanges("name: " + name)
+	c.callMail(name)
+	return c.writeState(id, name)
+}
 
 func (c call) save() error {
 	var amount int

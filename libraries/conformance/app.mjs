@@ -4,7 +4,7 @@ import { appendFileSync, existsSync, readFileSync, writeFileSync } from "node:fs
 import { setTimeout as sleep } from "node:timers/promises";
 import { Handlers, outside, Reject, Wait } from "sekali-app";
 
-const { STACK, PORT, SEKALI_APP_SECRET } = process.env;
+const { STACK, PORT, SEKALI_APP_SECRET, SEKALI_URL } = process.env;
 const url = new URL(process.env.DATABASE_URL);
 const dialect = { "postgres:": "postgresql", "mysql:": "mysql", "sqlite:": "sqlite" }[url.protocol];
 const login = { host: url.hostname, port: Number(url.port), user: url.username, password: url.password, database: url.pathname.slice(1) };
@@ -46,7 +46,7 @@ const database = await {
   drizzle: async () => (await import("sekali-app/drizzle")).withDrizzle(client),
 }[STACK]();
 const strict = !existsSync("not-strict");
-const webhooks = new Handlers({ secret: SEKALI_APP_SECRET, database, onceTable: "webhook_once", ...(!strict && { strict }) });
+const webhooks = new Handlers({ secret: SEKALI_APP_SECRET, url: SEKALI_URL, database, onceTable: "webhook_once", ...(!strict && { strict }) });
 await webhooks.migrate();
 
 const sql = (tx, text) => database.execute(tx, text, []);
@@ -198,6 +198,15 @@ async function add(event, tx) {
   await sql(tx, `update balances set amount = ${Number(balance.amount) + amount} where id = '${owner}'`);
 }
 
+async function derive(event, tx) {
+  const { id, name } = event.payload.customer;
+  if (existsSync("broken")) throw new Error("it is broken");
+  await sql(tx, `insert into ledger values ('${id}')`);
+  if (!(await sql(tx, `update states set state = '${name}' where id = '${id}' and state <> '${name}'`))) return [];
+  event.after(mail, name);
+  return [`name: ${name}`];
+}
+
 if (!existsSync("without-mail")) webhooks.task("mail", mail);
 for (const source of ["shop", "sync"]) {
   webhooks.each(source, "pay", { prepare }, credit);
@@ -211,15 +220,22 @@ for (const source of ["shop", "sync"]) {
   webhooks.each(source, "refresh", { lock: (event) => event.payload.owner, prepare: fetchRemote }, refresh);
   webhooks.each(source, "add", { prepare: fetchRemote }, add);
 }
+webhooks.latest("shop", "sekali.customer", { group: "account" }, derive);
 
 /** A page of the application's own. */
 const page = async () => String((await database.query(client, "select id from states", [])).length);
+/** The page after Checkout. */
+const checkout = (customer) => webhooks.refresh("shop", customer, { timeoutMs: 60_000 }).then((changes) => changes.join("; "), String);
 
 if (["pg", "pg-pipeline", "mysql2"].includes(STACK)) {
   const { default: express } = await import("express");
-  express().use(express.json()).post("/sekali", webhooks.express).get("/page", async (_, response) => response.send(await page())).listen(Number(PORT), "127.0.0.1");
+  const app = express().use(express.json()).post("/sekali", webhooks.express);
+  app.get("/page", async (_, response) => response.send(await page()));
+  app.get("/checkout/:customer", async (request, response) => response.send(await checkout(request.params.customer)));
+  app.listen(Number(PORT), "127.0.0.1");
 } else {
   const app = new (await import("hono")).Hono().post("/sekali", (context) => webhooks.fetch(context.req.raw));
   app.get("/page", async (context) => context.text(await page()));
+  app.get("/checkout/:customer", async (context) => context.text(await checkout(context.req.param("customer"))));
   (await import("@hono/node-server")).serve({ fetch: app.fetch, port: Number(PORT), hostname: "127.0.0.1" });
 }

@@ -15,8 +15,13 @@ if (getenv('STACK') === 'laravel') {
 require __DIR__ . '/vendor/autoload.php';
 
 $database = new PDO((string) getenv('DATABASE_DSN'), options: [PDO::ATTR_ERRMODE => PDO::ERRMODE_SILENT]);
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), $database, onceTable: 'webhook_once');
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), $database, onceTable: 'webhook_once', url: getenv('SEKALI_URL'));
 require __DIR__ . '/routes/sekali.php';
+
+if (str_starts_with($_SERVER['REQUEST_URI'] ?? '', '/checkout/')) {
+    echo (require __DIR__ . '/checkout.php')($webhooks, basename($_SERVER['REQUEST_URI']));
+    return;
+}
 
 match (PHP_SAPI === 'cli' ? 'migrate' : getenv('STACK')) {
     'migrate' => $webhooks->migrate(),

@@ -9,13 +9,28 @@ from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
-from sekali_app import Reject, Wait, outside
+from sekali_app import RefreshError, Reject, Wait, outside
 
 STACK, PORT, URL = os.environ["STACK"], int(os.environ["PORT"]), urlsplit(os.environ["DATABASE_URL"])
-SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "once_table": "webhook_once"}
+SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "url": os.getenv("SEKALI_URL"), "once_table": "webhook_once"}
 SETTINGS |= {"strict": False} if Path("not-strict").exists() else {}
 LOGIN = {"host": URL.hostname, "port": URL.port, "user": URL.username, "password": URL.password or ""}
 IS_ASYNC = STACK == "sqlalchemy-async"
+
+
+def checkout(customer):
+    """The page after Checkout."""
+    try:
+        return "; ".join(webhooks.refresh("shop", customer, timeout=60))
+    except RefreshError as error:
+        return str(error)
+
+
+async def async_checkout(customer):
+    try:
+        return "; ".join(await webhooks.refresh("shop", customer, timeout=60))
+    except RefreshError as error:
+        return str(error)
 
 
 def django_stack():
@@ -24,6 +39,7 @@ def django_stack():
     from django.conf import settings
     from django.core.management import call_command
     from django.db import connection, connections, transaction
+    from django.http import HttpResponse
     from django.urls import path
 
     from sekali_app.django import Handlers
@@ -43,7 +59,8 @@ def django_stack():
     )
     django.setup()
     webhooks = Handlers(**SETTINGS)
-    globals()["urlpatterns"] = [path("sekali", webhooks.view)]
+    page = transaction.non_atomic_requests(lambda _, customer: HttpResponse(checkout(customer)))
+    globals()["urlpatterns"] = [path("sekali", webhooks.view), path("checkout/<customer>", page)]
 
     def sql(text):
         with connection.cursor() as cursor:
@@ -87,6 +104,7 @@ def sqlalchemy_stack():
     metadata.create_all(engine)
     webhooks, app = Handlers(sessions=sessionmaker(engine), **SETTINGS), Flask(__name__)
     app.post("/sekali")(lambda: webhooks.wsgi)
+    app.get("/checkout/<customer>")(checkout)
 
     def sql(text, session):
         return value_of(session.execute(sa.text(text)))
@@ -106,9 +124,11 @@ def sqlalchemy_stack():
 def fastapi_server(webhooks):
     import uvicorn
     from fastapi import FastAPI
+    from fastapi.responses import PlainTextResponse
 
     app = FastAPI()
     app.add_route("/sekali", webhooks.asgi, methods=["POST"])
+    app.get("/checkout/{customer}", response_class=PlainTextResponse)(async_checkout if IS_ASYNC else checkout)
     return uvicorn.Server(uvicorn.Config(app, port=PORT, log_level="warning"))
 
 
@@ -342,6 +362,18 @@ async def add(event, *rest):
     await sql(f"update balances set amount = {amount + event.payload['amount']} where id = '{owner}'", rest)
 
 
+@in_stack
+async def derive(event, *rest):
+    name = event.payload["customer"]["name"]
+    if Path("broken").exists():
+        raise RuntimeError("it is broken")
+    await sql(f"insert into ledger values ('{event.entity}')", rest)
+    if not await sql(f"update states set state = '{name}' where id = '{event.entity}' and state <> '{name}'", rest):
+        return []
+    event.after(mail, name)
+    return [f"name: {name}"]
+
+
 def call_mail(event, field):
     for text in event.payload.get(field) or []:
         event.after(mail, text)
@@ -366,4 +398,5 @@ for source in ("shop", "sync"):
     webhooks.each(source, "invoice")(attach)
     webhooks.each(source, "refresh", lock=lambda event: event.payload.get("owner"), prepare=fetch_remote)(refresh)
     webhooks.each(source, "add", prepare=fetch_remote)(add)
+webhooks.latest("shop", "sekali.customer", group="account")(derive)
 stack.serve()

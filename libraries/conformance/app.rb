@@ -73,6 +73,17 @@ class Webhooks < Sekali::Handlers
     each :add, source:, types: "add", prepare: :fetch_remote
   end
 
+  latest :derive, source: "shop", types: "sekali.customer", group: "account" do |event|
+    id, name = event.payload[:customer].values_at(:id, :name)
+    raise "it is broken" if File.exist?("broken")
+
+    sql("insert into ledger values (?)", id)
+    return [] if sql("update states set state = ? where id = ? and state <> ?", name, id, name).zero?
+
+    event.after(:mail, name)
+    ["name: #{name}"]
+  end
+
   unless File.exist?("without-mail")
     task :mail do |event, text|
       pause("task", event)
@@ -188,6 +199,15 @@ class Webhooks < Sekali::Handlers
   def connection = ActiveRecord::Base.connection
 end
 
+# The page after Checkout.
+class CheckoutsController < ActionController::Base
+  def show
+    render plain: Webhooks.refresh("shop", params[:id], timeout: 60).join("; ")
+  rescue Sekali::RefreshError => e
+    render plain: e.message
+  end
+end
+
 unless File.exist?("db/migrate")
   require "rails/generators"
   Rails.application.load_generators
@@ -196,5 +216,8 @@ unless File.exist?("db/migrate")
   CreateSekaliTables.migrate(:up)
 end
 
-Rails.application.routes.draw { mount Webhooks, at: "/sekali" }
+Rails.application.routes.draw do
+  mount Webhooks, at: "/sekali"
+  get "/checkout/:id", to: "checkouts#show"
+end
 serve

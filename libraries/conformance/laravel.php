@@ -8,6 +8,7 @@ declare(strict_types=1);
 use Illuminate\Contracts;
 use Illuminate\Foundation;
 use Illuminate\Http\Request;
+use Sekali\App\Handlers;
 use Symfony\Component\Console;
 
 require '/usr/share/php/Illuminate/autoload.php';
@@ -51,4 +52,6 @@ if (PHP_SAPI === 'cli') {
     $input = new Console\Input\ArgvInput(count($argv) > 1 ? $argv : ['artisan', 'migrate']);
     return $app->make(Contracts\Console\Kernel::class)->handle($input, new Console\Output\ConsoleOutput());
 }
+$page = fn (Handlers $webhooks, string $customer) => (require __DIR__ . '/checkout.php')($webhooks, $customer);
+$app->booted(fn () => $app->make('router')->get('/checkout/{customer}', $page));
 $app->make(Foundation\Http\Kernel::class)->handle(Request::capture())->send();

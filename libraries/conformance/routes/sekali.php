@@ -157,6 +157,19 @@ $add = function (Event $event, object $db) use ($sql, $pause): void {
     $sql($db, "update balances set amount = $sum where id = '$owner'");
 };
 
+$derive = function (Event $event, object $db) use ($sql): array {
+    ['id' => $id, 'name' => $name] = $event->payload['customer'];
+    if (file_exists('broken')) {
+        throw new RuntimeException('it is broken');
+    }
+    $sql($db, "insert into ledger values ('$id')");
+    if ($sql($db, "update states set state = '$name' where id = '$id' and state <> '$name'") === 0) {
+        return [];
+    }
+    $event->after('mail', $name);
+    return ["name: $name"];
+};
+
 if (!file_exists('without-mail')) {
     $webhooks->task('mail', function (Event $event, string $text) use ($pause): void {
         $pause('task', $event);
@@ -185,3 +198,4 @@ foreach (['shop', 'sync'] as $source) {
     $webhooks->each($source, 'refresh', $refresh, prepare: $fetchRemote, name: 'refresh', lock: $field('owner'));
     $webhooks->each($source, 'add', $add, prepare: $fetchRemote, name: 'add');
 }
+$webhooks->latest('shop', 'sekali.customer', $derive, group: 'account', name: 'derive');

@@ -31,6 +31,7 @@ mod commands;
 mod copied;
 mod customers;
 mod origins;
+mod refresh;
 mod tasks;
 mod waits;
 
@@ -140,6 +141,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_call_in_a_failed_savepoint();
     setup.a_failing_task();
     setup.handlers_without_a_lock();
+    setup.a_customers_state();
     setup.a_kill("inside");
     setup.a_kill("after");
     // SQLite has one writer, and one node.

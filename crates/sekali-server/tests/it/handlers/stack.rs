@@ -78,6 +78,8 @@ pub(super) struct App {
     stack: Stack,
     database_url: String,
     pub(super) port: u16,
+    /// The port at which `refresh` expects Sekali.
+    pub(super) sekali_port: u16,
     process: Option<Group>,
     folder: TempDir,
 }
@@ -91,6 +93,7 @@ impl App {
             stack,
             database_url: database_url.to_owned(),
             port: free_port(),
+            sekali_port: free_port(),
             process: None,
             folder,
         };
@@ -170,6 +173,10 @@ impl App {
         command
             .env("STACK", name)
             .env("PORT", self.port.to_string())
+            .env(
+                "SEKALI_URL",
+                format!("http://127.0.0.1:{}", self.sekali_port),
+            )
             .env("SEKALI_APP_SECRET", SECRET);
         command
     }
@@ -231,6 +238,11 @@ impl App {
             .lines()
             .filter(|line| *line == id)
             .count()
+    }
+
+    /// Returns the lines that the task has written for all events.
+    pub(super) fn mails(&self) -> String {
+        read(&self.file("mailed"))
     }
 
     /// Lists the text and the key of each call that the task has finished for an event.

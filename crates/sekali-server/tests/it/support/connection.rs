@@ -70,6 +70,14 @@ impl Connection {
         self.read().expect("an answer")
     }
 
+    /// Returns the text of an application's page, whose server need not state a length.
+    pub(crate) fn page(mut self, path: &str) -> String {
+        self.write(format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes());
+        let answer = self.rest();
+        let (_, text) = answer.split_once("\r\n\r\n").expect("an answer");
+        text.to_owned()
+    }
+
     /// Reads until the connection closes.
     pub(crate) fn rest(mut self) -> String {
         let mut bytes = Vec::new();

@@ -58,6 +58,16 @@ impl Start {
         self.file("sekali.toml", config)
     }
 
+    /// Makes the server receive at this port, also after a restart.
+    pub(crate) fn on_port(self, port: u16) -> Self {
+        let listen = format!("\nlisten = \"127.0.0.1:{port}\"");
+        let config = self.read("sekali.toml");
+        self.file(
+            "sekali.toml",
+            config.replacen("\nlisten = \"127.0.0.1:0\"", &listen, 1),
+        )
+    }
+
     /// Runs a command that has to succeed, and returns everything that it printed.
     #[track_caller]
     pub(crate) fn succeeds(&self, arguments: &[&str]) -> String {

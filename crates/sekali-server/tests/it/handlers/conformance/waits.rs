@@ -19,7 +19,7 @@ fn refresh(id: &str) -> Value {
 }
 
 impl Setup<'_> {
-    fn ledger_rows(&self, id: &str) -> String {
+    pub(super) fn ledger_rows(&self, id: &str) -> String {
         self.database.query(&format!(
             "select count(*) from ledger where event_id = '{id}'"
         ))
