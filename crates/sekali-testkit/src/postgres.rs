@@ -181,6 +181,45 @@ pub fn try_query(url: &str, sql: &str) -> Result<String, String> {
     crate::try_run(client_of(url).args(["-c", sql]))
 }
 
+/// A dump of a database, which may be in use.
+pub struct Backup {
+    url: String,
+    folder: TempDir,
+}
+
+impl Backup {
+    /// Dumps the database at a URL.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the dump fails.
+    pub fn of(url: &str) -> Self {
+        let folder = TempDir::new().expect("a folder for the dump");
+        let mut dump = Command::new(program("pg_dump"));
+        crate::run(
+            dump.args(["--format=custom", "--file=dump", url])
+                .current_dir(&folder),
+        );
+        Self {
+            url: url.to_owned(),
+            folder,
+        }
+    }
+
+    /// Replaces the database's tables with those of the dump.
+    pub fn restore(&self) {
+        let mut restore = Command::new(program("pg_restore"));
+        restore.args([
+            "--clean",
+            "--single-transaction",
+            "--dbname",
+            &self.url,
+            "dump",
+        ]);
+        crate::run(restore.current_dir(&self.folder));
+    }
+}
+
 /// Returns a command-line client for the database at `url`. It stops at the first failed statement.
 pub fn client_of(url: &str) -> Command {
     let mut command = Command::new(program("psql"));

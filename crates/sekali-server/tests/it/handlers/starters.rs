@@ -166,6 +166,14 @@ impl Framework {
         }
     }
 
+    /// Returns whether its project has the page `/checkout`, which calls `refresh`.
+    fn has_checkout_page(self) -> bool {
+        !matches!(
+            self,
+            Self::Prisma | Self::Nextjs | Self::Drizzle | Self::Laravel
+        )
+    }
+
     /// Creates the tables that the steps cannot create here.
     /// Returns the database's URL as the framework spells it.
     fn prepare(self, database: &TestStore, schema: &str) -> String {
@@ -195,6 +203,8 @@ struct Project {
     /// The database's URL as the framework spells it.
     url: String,
     port: String,
+    /// The port at which `refresh` expects Sekali.
+    sekali_port: u16,
     secret: String,
 }
 
@@ -204,7 +214,6 @@ impl Project {
         let files = Start::new("");
         let folder = files.folder.path();
         let own = match framework {
-            Framework::Php => vec![],
             Framework::Drizzle => vec!["drizzle"],
             Framework::Prisma => vec!["nextjs", "express-prisma"],
             _ => vec![name],
@@ -229,6 +238,7 @@ impl Project {
             preset,
             url: framework.prepare(&database, schema),
             port: free_port().to_string(),
+            sekali_port: free_port(),
             secret: secret.to_owned(),
             files,
             database,
@@ -269,15 +279,23 @@ impl Project {
         let mut application = Group::start(
             self.shell(serve)
                 .env("BILLING_START", start_time.to_string())
+                .env(
+                    "SEKALI_URL",
+                    format!("http://127.0.0.1:{}", self.sekali_port),
+                )
                 .stdout(log.try_clone().unwrap())
                 .stderr(log),
         );
         eventually("the application listens", || {
             let has_ended = application.process().try_wait().unwrap().is_some();
             assert!(!has_ended, "{}", self.files.read("log"));
-            Connection::try_open(&format!("127.0.0.1:{}", self.port)).is_ok()
+            Connection::try_open(&self.address()).is_ok()
         });
         application
+    }
+
+    fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
     }
 
     /// Returns the file that `init` has written, with the application's port.

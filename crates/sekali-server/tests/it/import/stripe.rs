@@ -18,7 +18,7 @@ const LINES_SHOWN: usize = 2;
 
 type Interceptor = Box<dyn FnMut(&TlsRequest) -> Option<Reply> + Send>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Account {
     /// Objects and events by their kind, oldest first.
     pub(super) lists: BTreeMap<String, Vec<Value>>,
@@ -133,6 +133,16 @@ impl Stripe {
         interceptor: impl FnMut(&TlsRequest) -> Option<Reply> + Send + 'static,
     ) {
         *self.interceptor.lock().unwrap() = Box::new(interceptor);
+    }
+
+    /// Keeps showing all objects as they are now, as an API does that lags behind its events.
+    /// This takes the place of an interceptor.
+    pub(crate) fn freeze(&self) {
+        let mut frozen = self.account().clone();
+        self.intercept(move |request| {
+            let is_about_events = request.route.contains("/events");
+            (!is_about_events).then(|| frozen.answer(request))
+        });
     }
 
     /// Changes an object, and returns the event of that change, which is `age` seconds old.

@@ -2,306 +2,60 @@
 //! Stripe.
 //!
 //! Subscriptions overlap and renew, packs are paid late, refunded or disputed, and customers are
-//! deleted. Webhooks are lost, old, late or doubled, and the API fails. Two nodes and the
-//! application are killed on the way, and `sekali refresh` races the webhooks. Every account must
-//! end as Stripe's stand-in says.
+//! deleted. Webhooks are lost, old, late or doubled. They reach two nodes, and race `refresh`.
+//!
+//! A history switches from an old handler, and then has rounds of [`Trouble`]. Any later read
+//! would repair a wrong account, so all accounts must be right after each round.
 
 use std::collections::HashSet;
+use std::thread;
 
-use fastrand::Rng;
+use sekali_testkit::postgres::Backup;
 use serde_json::{Value, json};
 
 use super::{Framework, Project, STRIPE};
 use crate::import::{KEY, SECRET, Stripe, reply, send};
-use crate::support::{CA, Kind, Server, TestStore, eventually, now};
+use crate::support::{CA, Connection, Group, Kind, Server, TestStore, eventually, now};
 
-const CUSTOMERS: usize = 8;
-const STEPS: usize = 80;
-/// Each price's plan and credits, as the templates have them.
-const PRICES: [(&str, &str, i64); 2] = [("price_Pro", "pro", 500), ("price_Basic", "basic", 0)];
-const PACK: i64 = 100;
-/// The amount of every charge. A refund is a third of it, so that shares have to be rounded.
-const CENTS: i64 = 900;
+mod business;
+
+use Trouble::{FailingApi, Kills, LateApi, RestoredApplication, RestoredStore};
+use business::{Business, CUSTOMERS, START_AGE};
+
+/// The steps of a round. Its trouble comes in the middle.
+const STEPS: usize = 16;
+const ACCOUNTS: &str = "select id, plan, credits from customers";
 
 /// Records each time that the first customer loses her plan. She pays throughout.
 const WATCH: &str = "create table downgrades (plan text);
     create function watch() returns trigger language plpgsql as $$ begin insert into downgrades values (new.plan); return new; end $$;
     create trigger watch after update on customers for each row when (new.id = 'cus_0' and new.plan <> 'pro') execute function watch()";
 
-#[derive(Default)]
-struct Customer {
-    subscriptions: Vec<String>,
-    purchases: Vec<Purchase>,
-    is_deleted: bool,
+#[derive(Clone, Copy, Debug)]
+enum Trouble {
+    FailingApi,
+    LateApi,
+    Kills,
+    RestoredStore,
+    RestoredApplication,
 }
 
-#[derive(Clone)]
-struct Purchase {
-    /// The id of its Checkout Session or invoice.
-    id: String,
-    charge: String,
-    credits: i64,
-    refunded: i64,
-    payment: Payment,
-}
-
-#[derive(Clone, PartialEq)]
-enum Payment {
-    /// A bank debit that has not arrived.
-    Pending,
-    Paid,
-    /// With the id of the open dispute.
-    Disputed(String),
-    Lost,
-}
-
-impl Customer {
-    fn credits(&self) -> i64 {
-        let paid = self
-            .purchases
-            .iter()
-            .filter(|purchase| purchase.payment == Payment::Paid);
-        paid.map(|purchase| purchase.credits * (CENTS - purchase.refunded) / CENTS)
-            .sum()
-    }
-}
-
-/// The truth, which the stand-in serves.
-struct Business {
-    stripe: Stripe,
-    customers: Vec<Customer>,
-    random: Rng,
-    /// The number of objects so far.
-    objects: i64,
-    /// How many seconds ago the next step happens.
-    age: i64,
-}
-
-fn list(item: &Value) -> Value {
-    json!({ "object": "list", "data": [item], "has_more": false })
-}
-
-fn items(price: &str, quantity: i64) -> Value {
-    list(&json!({ "id": "item", "price": { "id": price }, "quantity": quantity }))
-}
-
-impl Business {
-    fn add(&mut self, prefix: &str, mut object: Value) -> String {
-        self.objects += 1;
-        let id = format!("{prefix}_{}", self.objects);
-        object["id"] = json!(id);
-        object["created"] = json!(now() - self.age);
-        self.stripe.account().add(object);
-        id
-    }
-
-    fn change(&self, event_type: &str, id: &str, fields: &Value) -> Value {
-        self.stripe.change(event_type, id, fields, self.age)
-    }
-
-    fn subscribe(&mut self, number: usize, price: &str) -> Value {
-        let subscription = json!({ "object": "subscription", "customer": format!("cus_{number}"), "status": "active", "items": items(price, 1) });
-        let id = self.add("sub", subscription);
-        self.customers[number].subscriptions.push(id.clone());
-        self.change("customer.subscription.created", &id, &json!({}))
-    }
-
-    fn cancel(&self, id: &str) -> Value {
-        self.change(
-            "customer.subscription.deleted",
-            id,
-            &json!({ "status": "canceled" }),
-        )
-    }
-
-    /// Adds a session or an invoice with its charge. Returns its id.
-    fn sell(
-        &mut self,
-        number: usize,
-        prefix: &str,
-        mut sale: Value,
-        credits: i64,
-        payment: Payment,
-    ) -> String {
-        let customer = format!("cus_{number}");
-        let intent = format!("pi_{}", self.objects);
-        let status = if payment == Payment::Paid {
-            "succeeded"
-        } else {
-            "pending"
-        };
-        let charge = self.add("ch", json!({
-            "object": "charge", "customer": customer, "payment_intent": intent, "status": status,
-            "amount": CENTS, "amount_refunded": 0, "disputed": false,
-        }));
-
-        sale["customer"] = json!(customer);
-        sale["payment_intent"] = json!(intent);
-        sale["payments"] = list(
-            &json!({ "id": "inpay", "status": "paid", "payment": { "payment_intent": intent } }),
-        );
-        let id = self.add(prefix, sale);
-        let purchase = Purchase {
-            id: id.clone(),
-            charge,
-            credits,
-            refunded: 0,
-            payment,
-        };
-        self.customers[number].purchases.push(purchase);
-        id
-    }
-
-    fn buy_packs(&mut self, number: usize, payment: Payment) -> Value {
-        let quantity = self.random.i64(1..4);
-        let status = if payment == Payment::Paid {
-            "paid"
-        } else {
-            "unpaid"
-        };
-        let session = json!({
-            "object": "checkout.session", "mode": "payment", "status": "complete",
-            "payment_status": status, "line_items": items("price_Pack", quantity),
-        });
-        let id = self.sell(number, "cs", session, quantity * PACK, payment);
-        self.change("checkout.session.completed", &id, &json!({}))
-    }
-
-    fn renew(&mut self, number: usize, subscription: &str, price: &str, credits: i64) -> Value {
-        let line = json!({ "id": "il", "amount": CENTS, "quantity": 1, "pricing": { "price_details": { "price": price } } });
-        let invoice = json!({
-            "object": "invoice", "status": "paid", "lines": list(&line),
-            "parent": { "subscription_details": { "subscription": subscription } },
-        });
-        let id = self.sell(number, "in", invoice, credits, Payment::Paid);
-        self.change("invoice.paid", &id, &json!({}))
-    }
-
-    /// Lets a debit arrive, refunds a part of a purchase, or opens or closes a dispute about it.
-    fn move_money(&mut self, purchase: &mut Purchase) -> Vec<Value> {
-        let Purchase { id, charge, .. } = purchase.clone();
-        match purchase.payment.clone() {
-            Payment::Pending => {
-                purchase.payment = Payment::Paid;
-                vec![
-                    self.change(
-                        "charge.succeeded",
-                        &charge,
-                        &json!({ "status": "succeeded" }),
-                    ),
-                    self.change(
-                        "checkout.session.async_payment_succeeded",
-                        &id,
-                        &json!({ "payment_status": "paid" }),
-                    ),
-                ]
-            }
-            Payment::Paid if purchase.refunded < CENTS && self.random.bool() => {
-                purchase.refunded += CENTS / 3;
-                vec![self.change(
-                    "charge.refunded",
-                    &charge,
-                    &json!({ "amount_refunded": purchase.refunded }),
-                )]
-            }
-            Payment::Paid => {
-                let dispute = json!({ "object": "dispute", "charge": charge, "amount": CENTS, "status": "needs_response" });
-                let dispute = self.add("dp", dispute);
-                self.stripe.account().object(&charge)["disputed"] = json!(true);
-                purchase.payment = Payment::Disputed(dispute.clone());
-                vec![self.change("charge.dispute.created", &dispute, &json!({}))]
-            }
-            Payment::Disputed(dispute) => {
-                let is_won = self.random.bool();
-                purchase.payment = if is_won { Payment::Paid } else { Payment::Lost };
-                let status = if is_won { "won" } else { "lost" };
-                vec![self.change(
-                    "charge.dispute.closed",
-                    &dispute,
-                    &json!({ "status": status }),
-                )]
-            }
-            Payment::Lost => Vec::new(),
-        }
-    }
-
-    fn living(&self, number: usize) -> Vec<String> {
-        let is_living = |id: &&String| self.stripe.account().object(id)["status"] != "canceled";
-        self.customers[number]
-            .subscriptions
-            .iter()
-            .filter(is_living)
-            .cloned()
-            .collect()
-    }
-
-    /// Lets any customer but the first do something, and returns the events of that.
-    fn step(&mut self) -> Vec<Value> {
-        let number = self.random.usize(1..CUSTOMERS);
-        if self.customers[number].is_deleted {
-            return Vec::new();
-        }
-        let (price, _, credits) = PRICES[self.random.usize(..2)];
-        let living = self.living(number);
-        let Some(id) = self.random.choice(&living) else {
-            return vec![self.subscribe(number, price)];
-        };
-
-        let status = ["active", "past_due", "unpaid"][self.random.usize(..3)];
-        let choice = self.random.u8(..40);
-        let update = |fields| vec![self.change("customer.subscription.updated", id, &fields)];
-        let purchases = self.customers[number].purchases.len();
-        // A debit that is pending at the start time is the old handler's to grant.
-        let is_switched = self.age == 0;
-        match choice {
-            0..2 => update(json!({ "items": items(price, 1) })),
-            2..5 => update(json!({ "status": status })),
-            5..7 => vec![self.cancel(id)],
-            7..10 => vec![self.subscribe(number, price), self.cancel(id)],
-            10 if is_switched => {
-                self.customers[number].is_deleted = true;
-                let mut events = Vec::from_iter(living.iter().map(|id| self.cancel(id)));
-                events.push(self.change(
-                    "customer.deleted",
-                    &format!("cus_{number}"),
-                    &json!({ "deleted": true }),
-                ));
-                events
-            }
-            11..15 => vec![self.renew(number, id, price, credits)],
-            15..19 if is_switched => vec![self.buy_packs(number, Payment::Pending)],
-            23.. if purchases > 0 => {
-                let index = self.random.usize(..purchases);
-                let mut purchase = self.customers[number].purchases[index].clone();
-                let events = self.move_money(&mut purchase);
-                self.customers[number].purchases[index] = purchase;
-                events
-            }
-            _ => vec![self.buy_packs(number, Payment::Paid)],
-        }
-    }
-
-    /// Returns each account as it should be.
-    fn accounts(&self) -> String {
-        let account = |(number, customer): (usize, &Customer)| {
-            let pays = |id: &String, price: &str| {
-                let subscription = self.stripe.account().object(id).clone();
-                let is_in_force =
-                    subscription["status"] == "active" || subscription["status"] == "past_due";
-                is_in_force && subscription["items"] == items(price, 1)
-            };
-            let best = PRICES
-                .iter()
-                .find(|(price, ..)| customer.subscriptions.iter().any(|id| pays(id, price)));
-            let plan = best.map_or("free", |(_, plan, _)| plan);
-            format!("cus_{number}|{plan}|{}", customer.credits())
-        };
-        Vec::from_iter(self.customers.iter().enumerate().map(account)).join("\n")
-    }
+struct History {
+    business: Business,
+    nodes: [Server; 2],
+    application: Option<Group>,
+    store: TestStore,
+    project: Project,
+    start_time: i64,
+    /// The webhooks that Stripe has yet to send, or will send again.
+    late: Vec<Value>,
+    /// The types of which a webhook has arrived. The log fills in only those.
+    arrived: HashSet<String>,
+    is_api_late: bool,
 }
 
 /// Starts a node that reads Stripe's log every few seconds.
-fn start_node(project: &Project, store: &TestStore, stripe: &Stripe) -> Server {
+fn start_node(project: &Project, store: &TestStore, stripe: &Stripe, port: u16) -> Server {
     let config = project
         .config()
         .replace(
@@ -316,6 +70,7 @@ fn start_node(project: &Project, store: &TestStore, stripe: &Stripe) -> Server {
         + "\n[worker]\nlease = '3s'\n";
     store
         .receiver(&config, "")
+        .on_port(port)
         .file("ca.pem", CA)
         .env("SEKALI_APP_SECRET", &project.secret)
         .env("STRIPE_WEBHOOK_SECRET", SECRET)
@@ -324,141 +79,336 @@ fn start_node(project: &Project, store: &TestStore, stripe: &Stripe) -> Server {
         .serve()
 }
 
-fn every_account_ends_as_stripe_says(framework: Framework, seed: u64) {
-    let project = Project::create(framework, "stripe", STRIPE.schema);
-    let sql = |sql: &str| project.database.query(&project.spelled(sql));
-    let mut business = Business {
-        stripe: Stripe::with_customers(0),
-        customers: Vec::from_iter((0..CUSTOMERS).map(|_| Customer::default())),
-        random: Rng::with_seed(seed),
-        objects: 0,
-        age: 7200,
-    };
+impl History {
+    /// Starts the function beside an old handler, which has left most plans wrong.
+    fn start(framework: Framework, seed: u64) -> Self {
+        let project = Project::create(framework, "stripe", STRIPE.schema);
+        let (mut business, mut late) = Business::before_the_switch(seed);
+        late.retain(|_| business.random.u8(..4) == 0);
+        let (store, start_time) = (TestStore::on(Kind::Postgres), now() - START_AGE);
+        let history = Self {
+            application: Some(project.start_application(start_time)),
+            nodes: [project.sekali_port, 0]
+                .map(|port| start_node(&project, &store, &business.stripe, port)),
+            business,
+            store,
+            project,
+            start_time,
+            late,
+            arrived: HashSet::new(),
+            is_api_late: false,
+        };
 
-    // The time before the switch. Stripe may still retry its webhooks. The old handler has kept the
-    // credits right, and has left most plans wrong.
-    let start_time = now() - 3600;
-    business.subscribe(0, "price_Basic");
-    business.subscribe(0, "price_Pro");
-    let mut late = Vec::from_iter((0..30).flat_map(|_| business.step()));
-    late.retain(|_| business.random.bool());
-    for (number, customer) in business.customers.iter().enumerate() {
-        let id = format!("cus_{number}");
-        business
-            .stripe
-            .account()
-            .add(json!({ "object": "customer", "id": id, "created": 1 }));
-        let plan = if number == 0 { "pro" } else { "free" };
-        sql(&format!(
-            "insert into customers (id, email, plan, credits) \
-             values ('{id}', 'buyer@example.com', '{plan}', {})",
-            customer.credits()
-        ));
+        for number in 0..CUSTOMERS {
+            let plan = if number == 0 { "pro" } else { "free" };
+            history.sql(&format!(
+                "insert into customers (id, email, plan, credits) \
+                 values ('cus_{number}', 'buyer@example.com', '{plan}', {})",
+                history.business.credits(number)
+            ));
+        }
+        history.sql(WATCH);
+        history
     }
-    sql(WATCH);
-    business.age = 0;
 
-    let store = TestStore::on(Kind::Postgres);
-    let mut application = project.start_application(start_time);
-    let mut nodes = [(); 2].map(|()| start_node(&project, &store, &business.stripe));
-    nodes[0]
-        .start
-        .succeeds(&["refresh", "stripe", "--all", "--yes"]);
-    assert!(send(&business.cancel("sub_1"), nodes[0].address()));
+    fn sql(&self, sql: &str) -> String {
+        self.project.database.query(&self.project.spelled(sql))
+    }
 
-    // The API fails a few times, at whichever requests come then.
-    let mut requests = 0;
-    business.stripe.intercept(move |_| {
-        requests += 1;
-        [20, 21, 45, 70]
-            .contains(&requests)
-            .then(|| reply(500, &json!({})))
-    });
+    fn kill_application(&mut self) {
+        self.application = None;
+        // Its workers may hold the port a little longer.
+        eventually("the application is gone", || {
+            Connection::try_open(&self.project.address()).is_err()
+        });
+    }
 
-    // The log fills in only the types of which a webhook has arrived.
-    let mut arrived = HashSet::new();
-    for step in 0..STEPS {
+    fn count_stored(&self, table: &str, condition: &str) -> String {
+        self.store
+            .query(&format!("select count(*) from {table} where {condition}"))
+    }
+
+    /// Takes the steps of `docs/use/switch.md`. The old handler goes on granting its own purchases
+    /// until none of them is unpaid.
+    fn switch(&mut self) {
+        self.nodes[0]
+            .start
+            .succeeds(&["refresh", "stripe", "--all", "--yes"]);
+        self.business.enter_purchases();
+        let end_of_older_subscription = self.business.cancel("sub_1");
+        self.send(vec![end_of_older_subscription]);
+
+        for step in 0..STEPS {
+            self.steps(1);
+            if step % 4 == 3 {
+                self.run_old_handler();
+            }
+        }
+        let debits = self.business.pay_old_debits();
+        self.send(debits);
+        self.settle("the switch");
+        self.run_old_handler();
+    }
+
+    fn run_old_handler(&mut self) {
+        for (number, credits) in std::mem::take(&mut self.business.owed) {
+            self.sql(&format!(
+                "update customers set credits = credits + {credits} where id = 'cus_{number}'"
+            ));
+        }
+    }
+
+    fn round(&mut self, trouble: Trouble) {
+        match trouble {
+            FailingApi => self.fail_api(),
+            LateApi => self.delay_api(),
+            Kills => self.kill(),
+            RestoredStore => self.restore_store(),
+            RestoredApplication => self.restore_application(),
+        }
+        self.settle(&format!("{trouble:?}"));
+    }
+
+    /// Single requests fail, so that reads break off. Then all fail, while webhooks are still taken.
+    fn fail_api(&mut self) {
+        let mut random = self.business.random.fork();
+        let failure = || reply(500, &json!({}));
+        self.business
+            .stripe
+            .intercept(move |_| (random.u8(..12) == 0).then(failure));
+        self.steps(STEPS / 2);
+        self.business.stripe.intercept(move |_| Some(failure()));
+        self.steps(STEPS / 2);
+        eventually("a read has failed", || {
+            self.count_stored("webhook_customer_reads", "problem is not null") != "0"
+        });
+        self.business.stripe.intercept(|_| None);
+    }
+
+    /// The API shows no change until Sekali has read it for each of them.
+    fn delay_api(&mut self) {
+        self.business.stripe.freeze();
+        self.is_api_late = true;
+        self.steps(STEPS);
+        self.send_late();
+        eventually("each event has met the old state", || {
+            self.count_stored(
+                "webhook_customer_reads",
+                "stale_reads = 0 and problem is null",
+            ) == "0"
+        });
+        self.business.stripe.intercept(|_| None);
+        self.is_api_late = false;
+    }
+
+    fn kill(&mut self) {
+        for node in [1, 0] {
+            self.steps(STEPS / 4);
+            self.nodes[node].restart();
+        }
+        self.steps(STEPS / 4);
+
+        // A page may be anywhere in its `refresh`.
+        let (number, events) = self.business.step();
+        let mut page = Connection::open(&self.project.address());
+        page.write(
+            format!("GET /checkout?customer=cus_{number} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+                .as_bytes(),
+        );
+        self.send(events);
+        self.kill_application();
+        self.application = Some(self.project.start_application(self.start_time));
+        self.steps(STEPS / 4);
+    }
+
+    /// Sekali forgets events and states, of which the application has handled some.
+    fn restore_store(&mut self) {
+        let since = jiff::Timestamp::from_second(now() - 1).unwrap().to_string();
+        self.steps(STEPS / 4);
+        let (backup, arrived) = (Backup::of(&self.store.url), self.arrived.clone());
+        self.steps(STEPS / 2);
+
+        self.nodes.iter_mut().for_each(Server::kill9);
+        backup.restore();
+        self.arrived = arrived;
+        self.nodes.iter_mut().for_each(Server::restart);
+        self.nodes[0].run(&["reconcile", "stripe", "--fill", "--since", &since]);
+        self.steps(STEPS / 4);
+    }
+
+    /// The application forgets accounts and receipts. The stored states repair them.
+    fn restore_application(&mut self) {
+        let backup = Backup::of(&self.project.database.url);
+        self.steps(STEPS / 2);
+        self.settle("the steps before the restore");
+        self.steps(STEPS / 4);
+
+        self.kill_application();
+        backup.restore();
+        self.application = Some(self.project.start_application(self.start_time));
+        self.nodes[0]
+            .start
+            .succeeds(&["refresh", "stripe", "--all", "--stored", "--yes"]);
+        self.steps(STEPS / 4);
+    }
+
+    /// Lets customers act. Some of them return to the application while their webhooks arrive.
+    fn steps(&mut self, count: usize) {
+        for _ in 0..count {
+            let (number, events) = self.business.step();
+            let customer = format!("cus_{number}");
+            match self.business.random.u8(..10) {
+                0..3 if self.project.framework.has_checkout_page() => {
+                    let page = Connection::open(&self.project.address());
+                    let path = format!("/checkout?customer={customer}");
+                    let page = thread::spawn(move || page.page(&path));
+                    self.send(events);
+                    self.check_page(number, &page.join().unwrap());
+                }
+                3 => {
+                    // It may meet a failing API, which must do no harm.
+                    let mut command =
+                        self.nodes[0].spawn(&["refresh", "stripe", &customer, "--yes"]);
+                    self.send(events);
+                    command.0.wait().unwrap();
+                }
+                _ => self.send(events),
+            }
+        }
+    }
+
+    /// After a `refresh` that has not failed, the account is right at once.
+    fn check_page(&self, number: usize, text: &str) {
+        println!("the page of cus_{number} says: {text}");
+        if text != "refreshed" {
+            assert!(text.contains("could not refresh"), "{text}");
+        } else if !self.is_api_late {
+            let account = self.sql(&format!("{ACCOUNTS} where id = 'cus_{number}'"));
+            assert_eq!(account, self.business.account(number));
+        }
+    }
+
+    /// Loses, delays, doubles or just sends each webhook, and may send an earlier one.
+    fn send(&mut self, events: Vec<Value>) {
+        let random = &mut self.business.random;
         let mut due = Vec::new();
-        for event in business.step() {
-            let is_first = arrived.insert(event["type"].to_string());
-            match business.random.u8(..10) {
+        for event in events {
+            let is_first = self.arrived.insert(event["type"].to_string());
+            let fate = random.u8(..10);
+            println!(
+                "{} {} of {}: {fate}",
+                event["id"], event["type"], event["data"]["object"]["id"]
+            );
+            match fate {
                 _ if is_first => due.push(event),
                 0..2 => {}
-                2..4 => late.push(event),
+                2..4 => self.late.push(event),
                 4..6 => {
-                    late.push(event.clone());
+                    self.late.push(event.clone());
                     due.push(event);
                 }
                 _ => due.push(event),
             }
         }
-        if !late.is_empty() && business.random.bool() {
-            due.push(late.swap_remove(business.random.usize(..late.len())));
+        if !self.late.is_empty() && random.bool() {
+            due.push(self.late.swap_remove(random.usize(..self.late.len())));
         }
         for event in due {
-            assert!(send(&event, nodes[business.random.usize(..2)].address()));
-        }
-
-        if step % 25 == 24 {
-            let node = &mut nodes[business.random.usize(..2)];
-            node.kill9();
-            node.restart();
-        } else if step == STEPS / 2 {
-            drop(application);
-            application = project.start_application(start_time);
-        } else if step % 10 == 5 {
-            // It may meet the failing API, which must do no harm.
-            let customer = format!("cus_{}", business.random.usize(..CUSTOMERS));
-            nodes[0].run(&["refresh", "stripe", &customer, "--yes"]);
+            assert!(send(&event, self.nodes[random.usize(..2)].address()));
         }
     }
-    assert!(late.iter().all(|event| send(event, nodes[0].address())));
 
-    let expected = business.accounts();
-    let accounts = || sql("select id, plan, credits from customers order by id");
-    let count = |table: &str, statuses: &str| {
-        store.query(&format!(
-            "select count(*) from {table} where processing_status in ({statuses})"
-        ))
-    };
-    let is_idle = |table| count(table, "'received', 'processing', 'failed'") == "0";
-    println!("seed {seed} expects\n{expected}");
-    eventually("every account is right", || {
-        is_idle("webhook_inbox") && is_idle("webhook_outbox") && accounts() == expected
-    });
-    assert_eq!(sql("select count(*) from downgrades"), "0");
-    assert_eq!(count("webhook_outbox", "'dead_letter'"), "0");
-    drop(application);
+    fn send_late(&mut self) {
+        for event in self.late.drain(..) {
+            assert!(send(&event, self.nodes[0].address()));
+        }
+    }
+
+    /// Waits until every account is right, and the ledger has every paid purchase.
+    fn settle(&mut self, what: &str) {
+        self.send_late();
+        let accounts = (0..CUSTOMERS).map(|number| self.business.account(number));
+        let expected = format!(
+            "{}\n{}",
+            Vec::from_iter(accounts).join("\n"),
+            self.business.enter_purchases()
+        );
+        println!("after {what}, the accounts and the ledger's size should be\n{expected}");
+
+        let mut seen = String::new();
+        eventually(&format!("every account is right after {what}"), || {
+            let accounts = self.sql(&format!("{ACCOUNTS} order by id"));
+            let found = format!(
+                "{accounts}\n{}",
+                self.sql("select count(*) from credit_grants")
+            );
+            if found != seen {
+                let wrong = found
+                    .lines()
+                    .filter(|line| !expected.lines().any(|own| own == *line));
+                println!("wrong: {:?}", Vec::from_iter(wrong));
+                seen = found;
+            }
+            seen == expected
+        });
+        assert_eq!(self.sql("select count(*) from downgrades"), "0");
+    }
+
+    /// Checks that no message that is still queued spoils an account.
+    fn finish(&mut self) {
+        let is_open = "processing_status in ('received', 'processing', 'failed')";
+        eventually("nothing is left to do", || {
+            self.count_stored("webhook_inbox", is_open) == "0"
+                && self.count_stored("webhook_outbox", is_open) == "0"
+        });
+        self.settle("the last message");
+        assert_eq!(
+            self.count_stored("webhook_outbox", "processing_status = 'dead_letter'"),
+            "0"
+        );
+    }
 }
+
+fn every_account_ends_as_stripe_says(framework: Framework, seed: u64, troubles: &[Trouble]) {
+    println!("seed {seed}");
+    let mut history = History::start(framework, seed);
+    history.switch();
+    for trouble in troubles {
+        history.round(*trouble);
+    }
+    history.finish();
+}
+
+// A round mostly waits for Sekali, so each language gets two troubles here, and all in the soak.
 
 #[test]
 #[ignore = "needs Python"]
 fn with_django() {
-    every_account_ends_as_stripe_says(Framework::Django, 1);
+    every_account_ends_as_stripe_says(Framework::Django, 1, &[LateApi, RestoredApplication]);
 }
 
 #[test]
 #[ignore = "needs Node"]
 fn with_express() {
-    every_account_ends_as_stripe_says(Framework::Express, 2);
+    every_account_ends_as_stripe_says(Framework::Express, 2, &[Kills, RestoredStore]);
 }
 
 #[test]
 #[ignore = "needs PHP"]
 fn with_pdo() {
-    every_account_ends_as_stripe_says(Framework::Php, 3);
+    every_account_ends_as_stripe_says(Framework::Php, 3, &[FailingApi, Kills]);
 }
 
 #[test]
 #[ignore = "needs Rails"]
 fn with_rails() {
-    every_account_ends_as_stripe_says(Framework::Rails, 4);
+    every_account_ends_as_stripe_says(Framework::Rails, 4, &[RestoredApplication, FailingApi]);
 }
 
 #[test]
 #[ignore = "needs Go"]
 fn with_go() {
-    every_account_ends_as_stripe_says(Framework::Go, 5);
+    every_account_ends_as_stripe_says(Framework::Go, 5, &[RestoredStore, LateApi]);
 }
 
 mod soak {
@@ -474,7 +424,15 @@ mod soak {
             Django, Fastapi, Express, Prisma, Nextjs, Drizzle, Laravel, Php, Rails, Go,
         ];
         for (seed, framework) in (10..30).zip(frameworks.into_iter().cycle()) {
-            every_account_ends_as_stripe_says(framework, seed);
+            let mut troubles = [
+                FailingApi,
+                LateApi,
+                Kills,
+                RestoredStore,
+                RestoredApplication,
+            ];
+            fastrand::Rng::with_seed(seed).shuffle(&mut troubles);
+            every_account_ends_as_stripe_says(framework, seed, &troubles);
         }
     }
 }

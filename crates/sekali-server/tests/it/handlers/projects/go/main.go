@@ -4,12 +4,15 @@ package main
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"log"
 	"net/http"
 	"os"
+	"time"
 
 	_ "github.com/lib/pq"
 
+	"example.com/sekali"
 	"example.com/shop/webhooks"
 )
 
@@ -28,5 +31,13 @@ func main() {
 		log.Fatal(err)
 	}
 	http.Handle("/sekali", receiver)
+	http.HandleFunc("/checkout", func(w http.ResponseWriter, r *http.Request) {
+		options := &sekali.RefreshOptions{Timeout: 2 * time.Second}
+		if _, err := receiver.Refresh(r.Context(), "stripe", r.FormValue("customer"), options); err != nil {
+			fmt.Fprint(w, err)
+			return
+		}
+		fmt.Fprint(w, "refreshed")
+	})
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }

@@ -2,4 +2,5 @@
 
 Rails.application.routes.draw do
   mount WebhookHandlers, at: "/sekali"
+  get "/checkout", to: "checkouts#show"
 end
