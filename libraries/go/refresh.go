@@ -70,8 +70,8 @@ type reply struct {
 // scopeKey finds the *scope in the context that a handler gets.
 type scopeKey struct{}
 
-// Refresh runs the handlers of "sekali.customer" now, with the customer's present state, and returns
-// what they have passed to [Event.ReportChanges]. options may be nil. Every error is a
+// Refresh runs the handlers of "sekali.customer" now, with the customer's present state, and
+// returns what they have passed to [Event.ReportChanges]. options may be nil. Every error is a
 // [*RefreshError].
 //
 // Commit first. The handlers have their own transaction, which would wait for the caller's.

@@ -19,8 +19,8 @@ final class Testing
      *
      * By default, events with the same type and payload have the same id, all events are about one
      * entity, and each is newer than the one before. With `forward`, a handler's return value
-     * becomes the outcome's `response`. `waited` is in seconds. Each `sekali.customer` has a new id,
-     * and is about its customer.
+     * becomes the outcome's `response`. `waited` is in seconds. Each `sekali.customer` has a new
+     * id, and is about its customer.
      *
      * @param array<mixed>|string $payload a string is the raw body
      * @param array{

@@ -25,7 +25,7 @@ def is_changes(value: object) -> TypeGuard[list[str]]:
 
 
 def write_changes(changes: Sequence[str]) -> dict[str, Any]:
-    """Returns the answer's `response`. A long list is cut, because a report must not fail the event."""
+    """Returns the answer's `response`. A long list is cut, so that it cannot fail the event."""
     if len(changes) > MAX_CHANGES:
         changes = [*changes[: MAX_CHANGES - 1], f"and {len(changes) - MAX_CHANGES + 1} more"]
     text = json.dumps([change[:MAX_CHANGE_LENGTH] for change in changes], ensure_ascii=False)

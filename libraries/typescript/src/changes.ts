@@ -18,7 +18,7 @@ export function isChanges(value: unknown): value is string[] {
   return Array.isArray(value) && Array.from(value).every((change) => typeof change === "string");
 }
 
-/** Returns the answer's `response`. A long list is cut, because a report must not fail the event. */
+/** Returns the answer's `response`. A long list is cut, so that it cannot fail the event. */
 export function writeChanges(all: readonly string[]): WrittenResponse {
   const changes = all.length > MAX_CHANGES ? [...all.slice(0, MAX_CHANGES - 1), `and ${all.length - MAX_CHANGES + 1} more`] : all;
   const text = JSON.stringify(changes.map((change) => Iterator.from(change.toWellFormed()).take(MAX_CHANGE_LENGTH).toArray().join("")));

@@ -211,8 +211,8 @@ export class Handlers<Tx extends object> {
   }
 
   /**
-   * Runs the handlers of `sekali.customer` now, with the customer's present state, and returns their
-   * changes. Every failure is a `RefreshError`.
+   * Runs the handlers of `sekali.customer` now, with the customer's present state, and returns
+   * their changes. Every failure is a `RefreshError`.
    *
    * Commit first. The handlers have their own transaction, which would wait for the caller's.
    */

@@ -34,7 +34,7 @@ export interface Outcome {
   tasks: string[];
   duplicate: boolean;
   response: WrittenResponse | null;
-  /** What the handlers of a customer's state have returned, if any has returned a list of strings. */
+  /** What the handlers of a customer's state have returned, if that is a list of strings. */
   changes?: string[];
 }
 

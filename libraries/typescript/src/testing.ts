@@ -8,7 +8,7 @@ import type { Outcome } from "./run.js";
 import { digest } from "./store.js";
 
 export interface DeliverOptions<Tx> {
-  /** By default, events with the same type and payload have the same id. Each state has a new one. */
+  /** By default, the same type and payload have the same id. Each state has a new one. */
   id?: string;
   /** By default, all events are about one entity. A `sekali.customer` is about its customer. */
   entity?: string;

@@ -41,7 +41,7 @@ final class Changes
     }
 
     /**
-     * Returns the answer's `response`. A long list is cut, because a report must not fail the event.
+     * Returns the answer's `response`. A long list is cut, so that it cannot fail the event.
      *
      * @return ?array{status: int, content_type: string, body: string}
      */

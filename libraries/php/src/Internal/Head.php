@@ -33,7 +33,7 @@ final class Head
         $this->handler = $fields['handler'] ?? null;
     }
 
-    /** Returns whether the event is a customer's state. A forward's type is chosen by the provider. */
+    /** Returns whether the event is a customer's state. A provider chooses a forward's type. */
     public function isState(): bool
     {
         return $this->fields['type'] === self::STATE_TYPE && $this->fields['destination'] !== 'forward';

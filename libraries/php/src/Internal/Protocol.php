@@ -67,7 +67,7 @@ final class Protocol
         // PHP refuses a byte order mark, and half of a surrogate pair.
         $halves = '/\\\\(?:ud[89ab]..\\\\ud[c-f]..|[^u])(*SKIP)(*FAIL)|\\\\ud[89a-f]../i';
         $text = (string) preg_replace([$halves, '/^\xEF\xBB\xBF/'], ['\\\\ufffd', ''], $text);
-        // A float holds any 15 digits. A time in microseconds, which every state has, is an integer.
+        // A float holds any 15 digits. An integer, such as a state's version, needs no quotes.
         if (preg_match('/[:,[]\s*-?(?!\d+[^\d.eE])(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/', $text) === 1) {
             $isInString = false;
             $quote = static function (array $match) use (&$isInString): string {

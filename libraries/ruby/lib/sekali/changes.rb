@@ -13,7 +13,7 @@ module Sekali
       # be a record that Sekali must not get.
       def list?(value) = value.is_a?(Array) && value.all?(String)
 
-      # Returns the answer's `response`. A long list is cut, because a report must not fail the event.
+      # Returns the answer's `response`. A long list is cut, so that it cannot fail the event.
       def write(all)
         changes = all.size > MAX_CHANGES ? [*all.first(MAX_CHANGES - 1), "and #{all.size - MAX_CHANGES + 1} more"] : all
         texts = changes.map { |change| String.new(change, encoding: Encoding::UTF_8).scrub[0, MAX_LENGTH] }

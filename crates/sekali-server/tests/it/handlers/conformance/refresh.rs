@@ -1,4 +1,4 @@
-//! The cases for a customer's state: the library's `refresh`, and the changes that a handler returns.
+//! The cases for a customer's state: the library's `refresh`, and a handler's changes.
 
 use serde_json::json;
 

@@ -49,7 +49,7 @@ struct History {
     start_time: i64,
     /// The webhooks that Stripe has yet to send, or will send again.
     late: Vec<Value>,
-    /// The types of which a webhook has arrived. The log fills in only those.
+    /// The types of which a webhook has arrived. The log may fill in only those.
     arrived: HashSet<String>,
     is_api_late: bool,
 }
@@ -169,7 +169,7 @@ impl History {
         self.settle(&format!("{trouble:?}"));
     }
 
-    /// Single requests fail, so that reads break off. Then all fail, while webhooks are still taken.
+    /// Single requests fail, so that reads break off. Then all fail, while webhooks still come.
     fn fail_api(&mut self) {
         let mut random = self.business.random.fork();
         let failure = || reply(500, &json!({}));
