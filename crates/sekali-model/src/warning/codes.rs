@@ -341,8 +341,8 @@ warnings! {
             Run it whenever your application needs the plan, and remove the effect that the \
             message names. To store the plan in the user's row, run the query in a `latest` \
             handler for `customer.subscription.*` that has the customer's id as its `lock`. \
-            Nothing else may then write the plan. With `--app FRAMEWORK` in place of `--mirror \
-            subscription`, `sekali init` writes both the mirror and such a handler.\n\n\
+            Nothing else may then write the plan. For Stripe, `sekali init --app FRAMEWORK` \
+            writes a handler that gets all of a customer's subscriptions, and needs no mirror.\n\n\
             Accept it if a customer can never subscribe twice.",
     }
     /// A key in the file has no effect.

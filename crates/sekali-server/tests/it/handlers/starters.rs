@@ -71,16 +71,17 @@ const STRIPE: Provider = Provider {
     check: "select plan, credits, (select count(*) from credit_grants) as purchases from customers",
     scenarios: &[
         ("billing", "basic|100|3"),
-        ("resubscribe", "pro|500|1"),
+        ("resubscribe", "pro|500|2"),
         ("subscription", "free|0|1"),
         ("invoice", "basic|0|1"),
         ("checkout", "free|100|1"),
         ("pack-refund", "free|50|1"),
         ("pack-dispute", "free|100|2"),
+        ("dispute", "free|0|1"),
     ],
     unrelated: &[],
     // They have no purchase of a customer, or not in the shape of the pinned API version.
-    left_out: &["two-attempts", "two-payments", "refund", "catalog", "dispute", "card", "customer", "payment", "billing-2024"],
+    left_out: &["two-attempts", "two-payments", "refund", "catalog", "card", "customer", "payment", "billing-2024"],
 };
 
 const MIDTRANS: Provider = Provider {

@@ -68,7 +68,12 @@ fn billing_reads_customers_and_says_what_that_needs() {
     for needless in ["upsert", "[source.import]", "follow_states", "DATABASE_URL"] {
         assert!(!config.contains(needless), "{config}");
     }
-    start.succeeds(&["test", "--config=new.toml"]);
+    start.succeeds(&[
+        "test",
+        "--config=new.toml",
+        "--database=sqlite:test.db",
+        "--scenario=checkout",
+    ]);
 }
 
 #[test]
