@@ -18,7 +18,7 @@ const HARMLESS = ["won", "prevented", "warning_needs_response", "warning_under_r
  * @typedef {{
  *   customer: { id: string; deleted?: boolean };
  *   subscriptions: { status: string; items: { data: Item[] } }[];
- *   checkout_sessions: { id: string; created: number; mode: string; payment_status: string; payment_intent: Id; line_items: { data: Item[] } }[];
+ *   checkout_sessions: { id: string; created: number; mode: string; status: string; payment_status: string; payment_intent: Id; line_items: { data: Item[] } }[];
  *   invoices: { id: string; created: number; status: string; parent: { subscription_details: unknown } | null; lines: { data: Line[] }; payments: { data: Payment[] } }[];
  *   charges: { id: string; status: string; payment_intent: Id; amount: number; amount_refunded: number }[];
  *   disputes: { charge: string; status: string; amount: number }[];
@@ -66,7 +66,7 @@ export function purchasesOf(/** @type {State} */ state, /** @type {number} */ st
  */
 function salesOf(/** @type {State} */ state) {
   const sessions = state.checkout_sessions
-    .filter((session) => session.mode === "payment" && ["paid", "no_payment_required"].includes(session.payment_status))
+    .filter((session) => session.mode === "payment" && session.status === "complete" && session.payment_status !== "unpaid")
     .map(({ id, created, line_items, payment_intent }) => ({ id, created, items: line_items.data, payments: [payment_intent] }));
   const invoices = state.invoices
     .filter((invoice) => invoice.status === "paid" && invoice.parent?.subscription_details)

@@ -65,7 +65,7 @@ def sales_of(state: Json) -> Iterator[tuple[Json, list[tuple[str, int]], list[st
     and an invoice only for a subscription. A sale that a coupon makes free counts too.
     """
     for session in state["checkout_sessions"]:
-        if session["mode"] == "payment" and session["payment_status"] in ("paid", "no_payment_required"):
+        if session["mode"] == "payment" and session["status"] == "complete" and session["payment_status"] != "unpaid":
             lines = [(line["price"]["id"], line["quantity"] or 0) for line in session["line_items"]["data"]]
             yield session, lines, [session["payment_intent"]]
 

@@ -56,6 +56,7 @@ type item struct {
 
 type session struct {
 	ID, Customer, Mode string
+	Status             string
 	Created            int64
 	PaymentStatus      string                `json:"payment_status"`
 	PaymentIntent      string                `json:"payment_intent"`
@@ -204,7 +205,7 @@ func salesOf(state State) (sales []sale) {
 }
 
 func (s session) isPaidPurchase() bool {
-	return s.Mode == "payment" && (s.PaymentStatus == "paid" || s.PaymentStatus == "no_payment_required")
+	return s.Mode == "payment" && s.Status == "complete" && s.PaymentStatus != "unpaid"
 }
 
 // creditsKept takes off the share that is refunded or disputed. 100 credits with 1 of 3 dollars refunded are worth 66.

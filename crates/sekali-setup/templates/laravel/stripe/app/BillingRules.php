@@ -11,7 +11,7 @@ use Sekali\App\Reject;
  *
  * @phpstan-type Item = array{price: array{id: string}, quantity: ?int}
  * @phpstan-type Session = array{
- *     id: string, created: int, mode: string, payment_status: string, payment_intent: ?string,
+ *     id: string, created: int, mode: string, status: string, payment_status: string, payment_intent: ?string,
  *     line_items: array{data: list<Item>}
  * }
  * @phpstan-type Line = array{
@@ -116,7 +116,7 @@ final class BillingRules
     {
         $sales = [];
         foreach ($state['checkout_sessions'] as $session) {
-            $isPaid = in_array($session['payment_status'], ['paid', 'no_payment_required'], true);
+            $isPaid = $session['status'] === 'complete' && $session['payment_status'] !== 'unpaid';
             if ($session['mode'] === 'payment' && $isPaid) {
                 $sales[] = [
                     'id' => $session['id'],

@@ -53,7 +53,8 @@ module BillingRules
     # @return [Array<Array>] each sale, its prices with their quantities, and the ids of its payments
     def paid_sessions(state)
       state["checkout_sessions"].filter_map do |session|
-        next unless session["mode"] == "payment" && %w[paid no_payment_required].include?(session["payment_status"])
+        next unless session["mode"] == "payment" && session["status"] == "complete"
+        next if session["payment_status"] == "unpaid"
 
         lines = session["line_items"]["data"].map { |line| [line["price"]["id"], line["quantity"]] }
         [session, lines, [session["payment_intent"]]]
