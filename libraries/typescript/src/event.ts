@@ -115,8 +115,8 @@ export function parseJson(bytes: Uint8Array): unknown {
   const text = UTF8.decode(bytes);
   const parsed = JSON.parse(text);
   // A double holds any 15 digits. A colon counts only after a quote, so a text such as "sha256:00…"
-  // does not cause a second parse. Nor does a time in microseconds, which every state has.
-  if (!/(?:^|"\s*:|[,[])\s*-?(?![1-8]\d{15}[^\d.eE])(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;
+  // does not cause a second parse.
+  if (!/(?:^|"\s*:|[,[])\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;
   const mark = randomUUID();
   let isInString = false;
   const quoted = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
