@@ -27,7 +27,7 @@ has() {
     php-codesniffer) command -v phpcs ;;
     php-laravel-framework) [ -f /usr/share/php/Illuminate/Foundation/Application.php ] ;;
     php-nyholm-psr7) [ -f /usr/share/php/Nyholm/Psr7/autoload.php ] ;;
-    php-zip) php --ri zip ;;
+    php-curl | php-zip) php --ri "${1#php-}" ;;
     php-sqlite3) php --ri pdo_sqlite ;;
     php-*) php --ri "pdo_${1#php-}" ;;
     golang-go) command -v go ;;

@@ -53,7 +53,7 @@ rules=(
 # The scenarios that run on every database server use Redis as a lock, and move the clocks of nodes.
 scenarios="util-linux redis-server faketime"
 examples="php-cli python3 nodejs script-tools"
-php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-zip curl openssl"
+php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-curl php-zip curl openssl"
 go="golang-go golang-github-go-sql-driver-mysql-dev golang-github-lib-pq-dev golang-github-mattn-go-sqlite3-dev"
 rails="ruby ruby-bundler ruby-railties ruby-activerecord ruby-mysql2 ruby-pg ruby-sqlite3 puma"
 

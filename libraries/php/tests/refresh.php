@@ -60,7 +60,7 @@ $problems = [
     'moved' => 'answered 307',
     'unsigned' => 'it is not signed',
     'altered' => 'the signature is wrong',
-    'broken' => 'its answer broke off',
+    'broken' => 'Sekali cannot be reached',
     ...array_fill_keys(['other', 'event', 'source'], 'not the state of this customer'),
 ];
 foreach ($problems as $customer => $problem) {

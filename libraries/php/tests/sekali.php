@@ -27,6 +27,7 @@ $answerTo = static function (string $given, string $body): array {
         'unsigned' => [200, $state],
         'altered' => [200, "$state ", $signed],
         'broken' => [200, $state, "{$signed}Content-Length: 99999\r\n"],
+        'slow' => [200, ''],
         'chunked' => [200, implode($chunks), "{$signed}Transfer-Encoding: chunked\r\n"],
         default => [200, $state, $signed . 'Content-Length: ' . strlen($state) . "\r\n"],
     };
@@ -39,17 +40,17 @@ while (stream_select($ready, $none, $none, null) && !in_array(STDIN, $ready, tru
     [$client, $ready] = [stream_socket_accept($server), [STDIN, $server]];
     $head = stream_get_line($client, 9999, "\r\n\r\n");
     [$found, $path] = [[], explode(' ', $head)[1]];
-    preg_match('/Content-Length: (\d+).*Sekali-Signature: (\S+)/s', $head, $found);
-    $body = fread($client, (int) $found[1]);
+    preg_match('/Sekali-Signature: (\S+).*Content-Length: (\d+)/s', $head, $found);
+    $body = fread($client, (int) $found[2]);
     echo "$path $body\n";
 
-    [$status, $text, $headers] = $answerTo($found[2], $body) + [2 => ''];
+    [$status, $text, $headers] = $answerTo($found[1], $body) + [2 => ''];
     // The write fails once the client has given up.
     set_error_handler(fn () => true);
+    fwrite($client, "HTTP/1.1 $status \r\n$headers\r\n$text");
     while (str_contains($body, 'slow') && fwrite($client, 'x')) {
         usleep(10_000);
     }
-    fwrite($client, "HTTP/1.1 $status \r\n$headers\r\n$text");
     fclose($client);
     restore_error_handler();
 }

@@ -25,6 +25,8 @@ final class Refresh
     ) {
         $problem = match (true) {
             $url === '' => "`url` is not set; pass Sekali's address to the handlers, such as SEKALI_URL",
+            preg_match('~^https?://[^/]~i', $url) !== 1 => '`url` must begin with http:// or https://, and name a host',
+            !extension_loaded('curl') => "it needs PHP's curl extension",
             $customer === '' => "the customer must be the provider's id, as a string",
             !($seconds > 0 && $seconds <= self::MAX_SECONDS) => 'the timeout must be above 0 and at most 60 seconds',
             default => null,
@@ -89,14 +91,41 @@ final class Refresh
         ];
         $given = array_filter($fields, static fn (int|string $value): bool => $value !== '');
         $body = json_encode($given, JSON_THROW_ON_ERROR);
-        $http = new Http(rtrim($this->url, '/') . '/refresh/' . rawurlencode($this->source), $this->seconds);
+        $deadline = microtime(true) + $this->seconds;
 
         // During a rotation, Sekali has only one of the secrets.
         $reply = [401, '', ''];
         foreach ($protocol->secrets as $secret) {
-            $reply = $reply[0] === 401 ? $http->post(self::sign($secret, $body, time()), $body) : $reply;
+            if ($reply[0] === 401) {
+                $reply = $this->post(self::sign($secret, $body, time()), $body, $deadline - microtime(true));
+            }
         }
         return $reply;
+    }
+
+    /** @return array{int, string, string} the answer's status, its `Sekali-Signature` and its body */
+    private function post(string $signature, string $body, float $seconds): array
+    {
+        $curl = curl_init();
+        curl_setopt_array($curl, [
+            CURLOPT_URL => rtrim($this->url, '/') . '/refresh/' . rawurlencode($this->source),
+            CURLOPT_HTTPHEADER => ['Content-Type: application/json', "Sekali-Signature: $signature"],
+            CURLOPT_POSTFIELDS => $body,
+            CURLOPT_TIMEOUT_MS => max(1, (int) ($seconds * 1000)),
+            CURLOPT_RETURNTRANSFER => true,
+            CURLOPT_HEADER => true,
+        ]);
+        $answer = curl_exec($curl);
+        if (!is_string($answer)) {
+            throw new RuntimeException(curl_errno($curl) === CURLE_OPERATION_TIMEDOUT
+                ? "Sekali did not answer within $this->seconds s"
+                : 'Sekali cannot be reached: ' . curl_error($curl));
+        }
+
+        $headSize = (int) curl_getinfo($curl, CURLINFO_HEADER_SIZE);
+        $found = [];
+        preg_match('/^Sekali-Signature: *(\S+)/im', substr($answer, 0, $headSize), $found);
+        return [(int) curl_getinfo($curl, CURLINFO_RESPONSE_CODE), $found[1] ?? '', substr($answer, $headSize)];
     }
 
     private function isAnsweredBy(Head $head): bool

@@ -111,6 +111,7 @@ fn the_own_client_is_the_transaction_on_mysql() {
 #[test]
 #[ignore = "needs PHP"]
 fn with_plain_php() {
+    require("php-curl");
     require("php-sqlite3");
     passes(Language::Php, "php", &["handlers.php"]);
 }
