@@ -99,10 +99,8 @@ impl RefreshArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_for_source(Some(&self.source))?;
         let sources = config.sources()?;
-        let reader = config
-            .provider(&sources, &self.source)?
-            .customer_fetcher()?;
-        let reader = reader.with_context(|| {
+        let provider = config.provider(&sources, &self.source)?;
+        let reader = provider.customer_fetcher()?.with_context(|| {
             let id = &self.source;
             format!("source {id} does not read its customers; set fetch_customers = true")
         })?;
@@ -112,7 +110,7 @@ impl RefreshArgs {
             args: &self,
             reader,
             applications,
-            sources,
+            sources: sources.clone(),
             store,
         };
 
@@ -127,6 +125,9 @@ impl RefreshArgs {
             audit::record(&run.store, "source.refresh", &subject).await;
         }
         let results = run.refresh_all(&customers).await?;
+        if self.all && self.yes && !self.stored {
+            provider.recheck_endpoint(&run.store).await;
+        }
         if !self.json {
             self.print_summary(&results);
         }
