@@ -328,7 +328,7 @@ warnings! {
         meaning: "An effect writes a subscription's data into a row that it does not find by the \
             subscription's id, such as the user's row. If a customer has two subscriptions, the \
             end of the old one can overwrite the new one.",
-        remedy: "Keep a [mirror](../use/switch.md), which is a table with one row for each \
+        remedy: "Keep a [mirror](../use/mirror.md), which is a table with one row for each \
             subscription, and derive the plan from all of the customer's rows. For Stripe, `sekali \
             init --add --mirror subscription --api-key env:NAME` adds the table and its effect. \
             After `sekali migrate`, `sekali import SOURCE --yes` fills it. This query then finds \

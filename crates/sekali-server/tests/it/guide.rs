@@ -278,7 +278,7 @@ fn billing_with_django() {
     page.play(&text.replace(purchase, &[purchase, &twin, &free].join("\n")));
 }
 
-/// Runs the README's handler on the models of the page for switching. Prints the credits after a
+/// Runs the README's handler on the models of a project with a mirror. Prints the credits after a
 /// trial's invoice, a paid one, the same one under another event id, and the next one.
 const INVOICES: &str = r#"
 import django
@@ -314,7 +314,8 @@ fn the_handler_of_the_readme_credits_each_paid_invoice_once() {
     };
     let page = with_python(APPLICATION);
     page.write("billing/__init__.py", "");
-    page.write("billing/models.py", &first_code(&manual("use/switch")));
+    let models = include_str!("switch/business/with_mirror/billing/models.py");
+    page.write("billing/models.py", models);
     let handler = first_code(&read("README.md"));
     page.write("invoices.py", &INVOICES.replace("HANDLER", &handler));
 

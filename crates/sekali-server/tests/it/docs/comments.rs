@@ -22,10 +22,11 @@ const CHECKED: [&str; 10] = [
 ];
 
 /// The parts of those that are generated, that users copy, or that stand in for users' code.
-const EXEMPT: [&str; 10] = [
+const EXEMPT: [&str; 11] = [
     "bench/peers",
     "crates/sekali-node/src/config.default.toml",
     "crates/sekali-server/tests/it/snapshots",
+    "crates/sekali-server/tests/it/switch/business/with_mirror",
     "crates/sekali-setup/demo",
     "crates/sekali-setup/deploy",
     "crates/sekali-setup/templates",

@@ -24,6 +24,7 @@ pub(crate) struct Account {
     pub(super) lists: BTreeMap<String, Vec<Value>>,
     places: HashMap<String, (String, usize)>,
     pub(super) page_len: usize,
+    pub(crate) endpoint: Value,
 }
 
 #[derive(Clone)]
@@ -77,6 +78,10 @@ impl Stripe {
     pub(crate) fn with_customers(count: usize) -> Self {
         let mut account = Account {
             page_len: 100,
+            endpoint: json!({
+                "id": "we_1", "url": "https://example.com/hooks/shop",
+                "status": "enabled", "enabled_events": ["*"]
+            }),
             ..Account::default()
         };
         (1..=count).for_each(|number| account.add_customer(number, LONG_AGO));
@@ -283,10 +288,7 @@ impl Account {
         let len = self.page_len;
 
         let body = match path[..] {
-            ["webhook_endpoints"] => json!({ "has_more": false, "data": [{
-                "id": "we_1", "url": "https://example.com/hooks/shop",
-                "status": "enabled", "enabled_events": ["*"]
-            }] }),
+            ["webhook_endpoints"] => json!({ "has_more": false, "data": [self.endpoint] }),
             [kinds] => {
                 let all = self
                     .lists

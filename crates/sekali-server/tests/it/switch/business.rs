@@ -15,8 +15,9 @@ use crate::docs::manual;
 use crate::fetch::Api;
 use crate::fetch::midtrans::{signed, transaction, with};
 use crate::guide::{DJANGO, Page, with_python};
-use crate::import::{self, Stripe};
-use crate::support::{CA, Connection, Group, ORDERS_SECRET, assert_has, eventually, now, sign};
+use crate::support::{CA, Connection, Group, ORDERS_SECRET, assert_has, eventually, now};
+
+mod stripe;
 
 const SETTINGS: &str = r#"
 import os
@@ -30,8 +31,6 @@ DATABASES["default"] = {
 ALLOWED_HOSTS = ["*"]
 EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
 "#;
-
-const OLD_ROUTE: &str = "import old\nurlpatterns += [path('old', old.view)]\n";
 
 /// A Django project with its database, which receives its webhooks in a view of its own.
 struct Business {
@@ -76,19 +75,31 @@ impl Business {
     fn create(&self, app: &str, old_view: &str) {
         run(&mut self.python("-m django startproject mysite ."));
         self.page.write(&format!("{app}/__init__.py"), "");
-        self.page.write("old.py", old_view);
+        self.page.write(&format!("{app}/views.py"), old_view);
         let settings = format!("{SETTINGS}INSTALLED_APPS += ['{app}']\n");
         self.page.append("mysite/settings.py", &settings);
-        self.page.append("mysite/urls.py", OLD_ROUTE);
+        let route = format!("from {app} import views\nurlpatterns += [path('old', views.view)]\n");
+        self.page.append("mysite/urls.py", &route);
         run(&mut self.python(&format!("manage.py makemigrations {app}")));
         run(&mut self.python("manage.py migrate"));
     }
 
     /// Starts the application.
     fn deploy(&self) -> Group {
+        self.deploy_with(&[])
+    }
+
+    /// Starts the application with further variables.
+    fn deploy_with(&self, variables: &[(&str, &str)]) -> Group {
         let address = self.application();
-        let log = File::create(self.page.folder.path().join("django.log")).unwrap();
+        let path = self.page.folder.path().join("django.log");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(path)
+            .unwrap();
         let mut server = self.python(&format!("manage.py runserver --noreload {address}"));
+        server.envs(variables.iter().copied());
         let server = Group::start(server.stdout(log.try_clone().unwrap()).stderr(log));
         eventually("Django listens", || Connection::try_open(address).is_ok());
         server
@@ -166,103 +177,6 @@ impl Business {
 /// Returns the shell command that makes the source call a stand-in instead of its provider.
 pub(crate) fn redirect_to(url: &str) -> String {
     format!("sed -i \"/^.source.api.$/a url = '{url}'\\nca_file = 'ca.pem'\" sekali.toml")
-}
-
-/// 300 accounts, of which every third has cancelled, and one without a subscription. The old view
-/// has missed the end of `sub_3`, and let the end of an older subscription cancel the plan of
-/// `cus_7`.
-const STRIPE_ROWS: &str = "
-insert into billing_account (id, email, stripe_customer_id, plan, subscription_id, credits)
-select n, n || '@example.com', 'cus_' || n, case when pays then 'pro' else 'free' end, case when pays then 'sub_' || n end, 0
-from generate_series(1, 301) n, lateral (select (n % 3 <> 0 or n = 3) and n <> 7 as pays) state";
-
-#[test]
-#[ignore = "needs the programs of the guide"]
-fn the_guide_takes_a_stripe_business_live() {
-    const KEY: &str = " --api-key env:STRIPE_API_KEY\n";
-    let guide = manual("use/switch");
-    assert!(guide.contains(KEY), "the page would call the real Stripe");
-    let stripe = Stripe::with_customers(300);
-    let items = json!({ "data": [{ "price": { "id": "price_Pro" } }] });
-    for number in 1..=300 {
-        stripe.account().object(&format!("sub_{number}"))["items"] = items.clone();
-    }
-    for (id, customer) in [("sub_old", "cus_7"), ("sub_guest", "cus_guest")] {
-        let ended = json!({ "object": "subscription", "id": id, "customer": customer, "created": 1, "status": "canceled", "items": items });
-        stripe.account().add(ended);
-    }
-    // The log already has an event when Sekali starts.
-    stripe.change("customer.updated", "cus_1", &json!({ "name": "New" }), 600);
-
-    let mut business = Business::new(&[
-        ("STRIPE_API_KEY", import::KEY),
-        ("STRIPE_WEBHOOK_SECRET", import::SECRET),
-    ]);
-    business
-        .page
-        .places
-        .push((KEY, format!("{KEY}{}\n", redirect_to(&stripe.url()))));
-
-    let pay = |invoice| stripe.change("invoice.paid", invoice, &json!({ "status": "paid" }), 0);
-    let deliver = |event: &Value| {
-        let time = now().to_string();
-        let signature = sign(import::SECRET, &time, event.to_string().as_bytes());
-        let signature = format!("t={time},v1={signature}");
-        business.send_to_sekali("stripe", ("Stripe-Signature", &signature), event);
-    };
-    let plans = || {
-        business.sql("select string_agg(plan, ' ' order by id) from billing_account where id in (2, 3, 6, 7)")
-    };
-    let mut application = None;
-    let mut to_retry = Vec::new();
-    business.page.play_with(&guide, |block| {
-        if block.starts_with("# billing/models.py") {
-            business.create("billing", include_str!("business/stripe_view.py"));
-            business.sql(STRIPE_ROWS);
-        } else if block.starts_with("public_url") {
-            business.accept_proposals(&[]);
-            let url = block.replace("shop.example.com/stripe/webhook", "example.com/hooks/shop");
-            let preset = "preset = \"stripe\"\n";
-            business.edit_config(|config| config.replace(preset, &format!("{preset}{url}")));
-        } else if block.contains("manage.py migrate") {
-            application = Some(business.deploy());
-        } else if block.starts_with("cus_3 ") {
-            assert_eq!(plans(), "pro pro free free");
-            // The old view adds the credits, but Stripe does not get its answer.
-            to_retry.push(pay("in_1"));
-            business.send_to_old_view(&to_retry[0]);
-        } else if block.contains("return 503") {
-            to_retry.push(pay("in_3"));
-        } else if block.contains("proxy_pass") {
-            // One invoice comes under two event ids, and another is that of a free trial.
-            to_retry.extend([pay("in_5"), pay("in_5")]);
-            stripe.account().object("in_7")["total"] = json!(0);
-            to_retry.push(pay("in_7"));
-            to_retry.push(stripe.change(
-                "customer.subscription.deleted",
-                "sub_2",
-                &json!({ "status": "canceled" }),
-                0,
-            ));
-
-            // Stripe retries an update on which the old view failed, before it handled the
-            // cancellation.
-            let mut outdated =
-                stripe.change("customer.subscription.updated", "sub_6", &json!({}), 7200);
-            outdated["data"]["object"]["status"] = json!("active");
-            to_retry.push(outdated);
-            to_retry.iter().chain(&to_retry).for_each(deliver);
-            business.wait_for_handlers(304);
-            business.assert_all_is_well();
-        }
-    });
-    assert!(application.is_some());
-
-    assert_eq!(plans(), "free free free pro");
-    let credited = "select string_agg(id || ':' || credits, ' ' order by id) from billing_account where credits > 0";
-    assert_eq!(business.sql(credited), "1:100 3:100 5:100");
-    let emails = business.read("django.log");
-    assert_eq!(emails.matches("You got 100 credits.").count(), 2);
 }
 
 /// The old view has missed the payment of `order-3`.
@@ -360,17 +274,4 @@ fn the_guide_takes_a_midtrans_shop_live() {
         "select string_agg(order_id, ' ' order by id) from shop_order where paid_at is not null";
     assert_eq!(business.sql(paid), "order-1 before gap after");
     assert_eq!(business.sql("select stock from shop_product"), "97");
-}
-
-#[test]
-fn the_way_from_the_readme_to_no_differences_is_short() {
-    let guide = manual("use/switch");
-    let pages = [crate::docs::read("README.md"), manual("start/install")];
-    assert_has(&pages[0], "(docs/use/switch.md)");
-    let words = (pages.concat() + &guide).split_whitespace().count();
-    assert!(words <= 3000, "{words} words");
-
-    let commands = guide.lines().filter(|line| line.starts_with("sekali "));
-    assert!(commands.count() <= 8);
-    assert!(!guide.contains("../reference/") && !guide.contains("jq"));
 }
