@@ -161,14 +161,14 @@ impl StateOutcome {
     }
 
     fn of_answer(state: &EventRow, answer: &StateAnswer) -> Self {
-        Self {
-            changes: answer.changes.clone().unwrap_or_default(),
-            ..Self::new(
-                state,
-                Status::from_code(&answer.status),
-                answer.message.as_deref(),
-            )
+        let status = Status::from_code(&answer.status);
+        let mut outcome = Self::new(state, status, answer.message.as_deref());
+        outcome.changes = answer.changes.clone().unwrap_or_default();
+        // An error such as "connection refused" could otherwise be about the stand-in.
+        if !outcome.ok {
+            outcome.result += &format!(" (destination {})", answer.destination);
         }
+        outcome
     }
 
     fn new(state: &EventRow, status: Option<Status>, said: Option<&str>) -> Self {
