@@ -38,14 +38,16 @@ def derive(event: Event, cursor: sqlite3.Cursor) -> list[str]:
         cursor.execute("update accounts set credits = credits + ? where id = ?", [difference, event.entity])
         changes += [f"credits: {difference:+}"] if difference else []
 
-    plans = [one["items"]["data"][0]["price"]["lookup_key"] for one in state["subscriptions"] if one["status"] == "active"]
+    active = [subscription for subscription in state["subscriptions"] if subscription["status"] == "active"]
+    plans = [subscription["items"]["data"][0]["price"]["lookup_key"] for subscription in active]
     cursor.execute("update accounts set plan = ? where id = ?", [max(plans, default="free"), event.entity])
     return changes
 
 
 class Route(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        status, answer = webhooks.answer(self.headers["Sekali-Signature"], self.rfile.read(int(self.headers["Content-Length"])))
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        status, answer = webhooks.answer(self.headers["Sekali-Signature"], body)
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(answer)))
