@@ -106,11 +106,12 @@ def create(path: str, **fields: object) -> StripeObject:
 
 
 def month(number: int) -> Iterator[list[tuple[str, StripeObject]]]:
-    """Yield the events of each moment in one account's month. Only types that matter to a plan or to credits are sent."""
+    """Yield the events of each moment in one account's month, of the types that matter to a plan or to credits."""
     customer = create("customers")["id"]
 
     def payment(path: str, event_type: str) -> list[tuple[str, StripeObject]]:
-        return [(event_type, create(path, customer=customer)), ("charge.succeeded", create("charges", customer=customer))]
+        sale, charge = create(path, customer=customer), create("charges", customer=customer)
+        return [(event_type, sale), ("charge.succeeded", charge)]
 
     subscription = create("subscriptions", customer=customer, status="active")
     session = create("checkout/sessions", customer=customer)
@@ -140,7 +141,8 @@ def post(body: str) -> None:
     now = int(time.time())
     signature = hmac.digest(SECRET.encode(), f"{now}.{body}".encode(), "sha256").hex()
     url = f"http://127.0.0.1:{os.environ['PORT']}/hooks/stripe"
-    urllib.request.urlopen(urllib.request.Request(url, body.encode(), {"Stripe-Signature": f"t={now},v1={signature}"})).close()
+    request = urllib.request.Request(url, body.encode(), {"Stripe-Signature": f"t={now},v1={signature}"})
+    urllib.request.urlopen(request).close()
 
 
 @contextmanager
@@ -167,7 +169,8 @@ def count_reads() -> None:
         for moment in moments:
             bodies = []
             for event_type, item in moment:
-                event = {"id": f"evt_{next(IDS)}", "type": event_type, "created": int(time.time()), "data": {"object": item}}
+                now = int(time.time())
+                event = {"id": f"evt_{next(IDS)}", "type": event_type, "created": now, "data": {"object": item}}
                 bodies += [json.dumps(event)] * (2 if dice.random() < 1 / 5 else 1)
             for body in dice.sample(bodies, len(bodies)):
                 post(body)
@@ -177,13 +180,15 @@ def count_reads() -> None:
     print(f"| {ACCOUNTS} accounts, {events} events, {deliveries} deliveries | requests to the API |")
     print("| --- | --- |")
     print(f"| Sekali | {len(Stripe.requests)} |")
-    print(f"| a handler that fetches the whole state for each delivery (computed) | {deliveries * REQUESTS_OF_STATE:,} |")
+    whole_states = deliveries * REQUESTS_OF_STATE
+    print(f"| a handler that fetches the whole state for each delivery (computed) | {whole_states:,} |")
     print(f"| a handler that fetches one object for each delivery (computed) | {deliveries} |")
 
 
 def time_refresh(invoices: int, rounds: int) -> str:
     """Return the milliseconds of `refresh` beyond one request to the API, as a median with its range."""
-    webhooks = Handlers(secret=SECRET, url=f"http://127.0.0.1:{os.environ['PORT']}", connect=lambda: sqlite3.connect("app.db"))
+    url = f"http://127.0.0.1:{os.environ['PORT']}"
+    webhooks = Handlers(secret=SECRET, url=url, connect=lambda: sqlite3.connect("app.db"))
     webhooks.migrate()
 
     @webhooks.latest("stripe", "sekali.customer")
@@ -192,7 +197,8 @@ def time_refresh(invoices: int, rounds: int) -> str:
 
     customer = create("customers")["id"]
     for number in range(invoices):
-        create("invoices", **{**json.loads(invoice_event(random.Random(number), number, "#"))["data"]["object"], "customer": customer})
+        invoice = json.loads(invoice_event(random.Random(number), number, "#"))["data"]["object"]
+        create("invoices", **{**invoice, "customer": customer})
 
     times = []
     for _ in range(rounds * 10):
