@@ -183,6 +183,8 @@ for framework in django fastapi express nextjs laravel php; do
     assemble "$framework" midtrans base shop midtrans
     assemble "$framework" xendit base shop xendit
 done
+cp "$copy"/apps/{django,fastapi}/stripe/billing/rules.py
+cp "$copy"/apps/{laravel/stripe/app,php/stripe}/BillingRules.php
 assemble drizzle postgresql ../nextjs/{base,rules} stripe postgresql
 # The project's client is for PostgreSQL, so the other dialects are checked without the handlers.
 assemble drizzle mysql ../nextjs/rules mysql

@@ -23,9 +23,13 @@ use super::orm::Orm;
 use super::{Framework, migration};
 use crate::init::{Init, create};
 
+/// Lists the templates with their texts. `"a" = "b"` gives `a` the text of `b`.
 macro_rules! templates {
-    ($($path:literal),+ $(,)?) => {
-        &[$(($path, include_str!(concat!("../../../../templates/", $path)))),+]
+    (@text $file:literal $($_unused:literal)?) => {
+        include_str!(concat!("../../../../templates/", $file))
+    };
+    ($($path:literal $(= $original:literal)?),+ $(,)?) => {
+        &[$(($path, templates!(@text $($original)? $path))),+]
     };
 }
 
@@ -66,7 +70,7 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "fastapi/skeleton/webhooks.py",
     "fastapi/stripe/billing/__init__.py",
     "fastapi/stripe/billing/models.py",
-    "fastapi/stripe/billing/rules.py",
+    "fastapi/stripe/billing/rules.py" = "django/stripe/billing/rules.py",
     "fastapi/stripe/billing/test_stripe.py",
     "fastapi/stripe/webhooks.py",
     "fastapi/xendit/shop/test_xendit.py",
@@ -110,7 +114,7 @@ static TEMPLATES: &[(&str, &str)] = templates![
     "php/midtrans/tests/midtrans.php",
     "php/shop/orders.php",
     "php/skeleton/sekali.php",
-    "php/stripe/BillingRules.php",
+    "php/stripe/BillingRules.php" = "laravel/stripe/app/BillingRules.php",
     "php/stripe/sekali.php",
     "php/stripe/tests/stripe.php",
     "php/xendit/sekali.php",
