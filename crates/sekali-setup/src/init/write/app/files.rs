@@ -146,7 +146,7 @@ pub(crate) struct Application {
 impl Application {
     /// Returns `None` without `--app`, or if the provider gets only a skeleton in that framework.
     pub(crate) fn of(init: &Init) -> Option<Self> {
-        const BILLING: &str = "put your own prices into the rules and into billing-cases.json, and \
+        const BILLING: &str = "add your own prices to the rules, beside those of the tests, and \
             store each customer that you create at Stripe";
         const SHOP: &str = "store each order before its payment, and give its id to the gateway";
 

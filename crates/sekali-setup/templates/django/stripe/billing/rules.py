@@ -14,7 +14,7 @@ class Offer(NamedTuple):
 
 
 # Your prices, the best plan first. A changed number also changes past purchases,
-# so give a new offer a new price, and keep the retired one here.
+# so give a new offer a new price, and keep the retired one here. The tests use these three.
 PRICES = {
     "price_Pro": Offer("pro", 500),
     "price_Basic": Offer("basic", 0),
@@ -47,14 +47,11 @@ def plan_of(state: Json) -> str:
 
 
 def purchases_of(state: Json, start: int) -> list[Purchase]:
-    """Returns the paid purchases, except for old ones whose prices are all unknown."""
+    """Returns what each paid purchase is worth now."""
     purchases = []
     for sale, lines, payments in sales_of(state):
-        is_old = sale["created"] < start
-        if is_old and not any(price in PRICES for price, _ in lines):
-            continue
         bought = sum(offer_of(price).credits * quantity for price, quantity in lines)
-        purchases.append(Purchase(sale["id"], credits_kept(bought, payments, state), is_old))
+        purchases.append(Purchase(sale["id"], credits_kept(bought, payments, state), sale["created"] < start))
     return purchases
 
 

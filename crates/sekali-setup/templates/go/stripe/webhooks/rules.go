@@ -10,7 +10,7 @@ type offer struct {
 }
 
 // prices has your prices, the best plan first. A changed number also changes past purchases,
-// so give a new offer a new price, and keep the retired one here.
+// so give a new offer a new price, and keep the retired one here. The tests use these three.
 var prices = []offer{
 	{"price_Pro", "pro", 500},
 	{"price_Basic", "basic", 0},
@@ -121,29 +121,19 @@ type Purchase struct {
 	IsOld   bool  // created before the start time
 }
 
-// PurchasesOf returns the paid purchases, except for old ones whose prices are all unknown.
+// PurchasesOf returns what each paid purchase is worth now.
 func PurchasesOf(state State, start int64) ([]Purchase, error) {
 	var purchases []Purchase
 	for _, sale := range salesOf(state) {
 		var bought int64
-		var hasKnownPrice bool
-		var unknown error
 		for price, quantity := range sale.quantities {
-			if offer, err := offerOf(price); err != nil {
-				unknown = err
-			} else {
-				bought += offer.credits * quantity
-				hasKnownPrice = true
+			offer, err := offerOf(price)
+			if err != nil {
+				return nil, err
 			}
+			bought += offer.credits * quantity
 		}
-
 		isOld := sale.created < start
-		if isOld && !hasKnownPrice {
-			continue
-		}
-		if unknown != nil {
-			return nil, unknown
-		}
 		purchases = append(purchases, Purchase{sale.id, creditsKept(bought, sale.payments, state), isOld})
 	}
 	return purchases, nil

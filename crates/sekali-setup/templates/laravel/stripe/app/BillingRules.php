@@ -37,6 +37,7 @@ final class BillingRules
 {
     // Your prices, the best plan first, with the credits for each unit that is bought or renewed.
     // A changed number also changes past purchases, so give a new offer a new price, and keep the retired one here.
+    // The tests use these three.
     private const PRICES = [
         'price_Pro' => ['plan' => 'pro', 'credits' => 500],
         'price_Basic' => ['plan' => 'basic', 'credits' => 0],
@@ -73,7 +74,7 @@ final class BillingRules
     }
 
     /**
-     * Returns what each paid purchase is worth now, except for old ones whose prices are all unknown.
+     * Returns what each paid purchase is worth now.
      *
      * @param State $state
      * @return list<array{id: string, credits: int, isOld: bool}>
@@ -82,17 +83,12 @@ final class BillingRules
     {
         $purchases = [];
         foreach (self::salesOf($state) as $sale) {
-            $isOld = $sale['created'] < $start;
-            $prices = array_column(array_column($sale['items'], 'price'), 'id');
-            if ($isOld && array_intersect($prices, array_keys(self::PRICES)) === []) {
-                continue;
-            }
             $bought = 0;
             foreach ($sale['items'] as $item) {
                 $bought += self::offerOf($item['price']['id'])['credits'] * ($item['quantity'] ?? 0);
             }
             $credits = self::creditsKept($bought, $sale['payments'], $state);
-            $purchases[] = ['id' => $sale['id'], 'credits' => $credits, 'isOld' => $isOld];
+            $purchases[] = ['id' => $sale['id'], 'credits' => $credits, 'isOld' => $sale['created'] < $start];
         }
         return $purchases;
     }

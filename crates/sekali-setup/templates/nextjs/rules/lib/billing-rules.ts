@@ -1,7 +1,7 @@
 // What a customer's state at Stripe is worth. These functions read no database, so they are easy to test.
 import { Reject } from "sekali-app";
 
-// Your prices, the best plan first, with the credits for each unit that is bought or renewed.
+// Your prices, the best plan first, with the credits for each unit that is bought or renewed. The tests use these three.
 // A changed number also changes past purchases, so give a new offer a new price, and keep the retired one here.
 const PRICES: Record<string, { plan?: string; credits: number }> = {
   price_Pro: { plan: "pro", credits: 500 },
@@ -46,13 +46,11 @@ export function planOf(state: State) {
   return Object.values(PRICES).find((offer) => offer.plan && offers.includes(offer))?.plan ?? "free";
 }
 
-/** Returns what each paid purchase is worth now, except for old ones whose prices are all unknown. */
+/** Returns what each paid purchase is worth now. */
 export function purchasesOf(state: State, start: number) {
-  return salesOf(state).flatMap(({ id, created, items, payments }) => {
-    const isOld = created < start;
-    if (isOld && !items.some((item) => item.price.id in PRICES)) return [];
+  return salesOf(state).map(({ id, created, items, payments }) => {
     const bought = items.reduce((sum, item) => sum + offerOf(item.price.id).credits * (item.quantity ?? 0), 0);
-    return [{ id, credits: creditsKept(bought, payments, state), isOld }];
+    return { id, credits: creditsKept(bought, payments, state), isOld: created < start };
   });
 }
 

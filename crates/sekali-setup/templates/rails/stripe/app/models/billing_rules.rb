@@ -4,6 +4,7 @@
 module BillingRules
   # Your prices, the best plan first, with the credits for each unit that is bought or renewed.
   # A changed number also changes past purchases, so give a new offer a new price, and keep the retired one here.
+  # The tests use these three.
   PRICES = {
     "price_Pro" => { plan: "pro", credits: 500 },
     "price_Basic" => { plan: "basic", credits: 0 },
@@ -32,14 +33,11 @@ module BillingRules
     #
     # @param state [Hash]
     # @param start [Integer]
-    # @return [Array<Purchase>] what each paid purchase is worth now, except for old ones whose prices are all unknown
+    # @return [Array<Purchase>] what each paid purchase is worth now
     def purchases_of(state, start)
-      (paid_sessions(state) + paid_invoices(state)).filter_map do |sale, lines, payments|
-        is_old = sale["created"] < start
-        next if is_old && lines.none? { |price, _| PRICES.key?(price) }
-
+      (paid_sessions(state) + paid_invoices(state)).map do |sale, lines, payments|
         bought = lines.sum { |price, quantity| offer_of(price)[:credits] * quantity.to_i }
-        Purchase.new(sale["id"], credits_kept(bought, payments, state), is_old)
+        Purchase.new(sale["id"], credits_kept(bought, payments, state), sale["created"] < start)
       end
     end
 
