@@ -113,7 +113,7 @@ func TestNothingRunsWithoutAStartTimeInSeconds(t *testing.T) {
 
 func TestAPurchaseWithoutACustomerIsRejected(t *testing.T) {
 	_, deliver := open(t)
-	payload := `{"data": {"object": {"mode": "payment", "payment_status": "paid", "customer": null}}}`
+	payload := `{"data": {"object": {"mode": "payment", "status": "complete", "payment_status": "paid", "customer": null}}}`
 	if _, err := deliver("checkout.session.completed", []byte(payload)); !errors.As(err, new(sekali.Reject)) {
 		t.Errorf("got %v, want a rejection", err)
 	}
