@@ -24,7 +24,7 @@ use sekali_model::replayed::StateBeforeReplay;
 use sekali_sources::app::FORWARD;
 use sekali_sources::{Effect, Source, Sources};
 
-use super::history::{EventPast, read_pasts};
+use super::history::{EventPast, PlaceInEntity, read_pasts};
 use crate::store::redrive::{Requeue, requeue};
 use crate::store::scan::EventFilter;
 
@@ -161,7 +161,7 @@ impl Transaction for ChooseReplayed {
     const STEP: &'static str = "choose the events to replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<EventChoice>> {
-        let pasts = read_pasts(conn, &self.seqs).await?;
+        let pasts = read_pasts(conn, &self.seqs, &self.sources).await?;
         let choices = pasts.into_iter().map(|past| EventChoice {
             seq: past.seq,
             effects: self.choose(&past),
@@ -279,7 +279,8 @@ impl ChooseReplayed {
                 continue;
             }
 
-            let is_lacking = ran.is_some_and(|names| !names.contains(effect.name()));
+            let is_lacking =
+                ran.is_some_and(|names| names.iter().all(|name| name != effect.name()));
             let messages = Vec::from_iter(past.messages_of(effect));
             // A variant reports the same change as its original, for which the effect has run.
             let has_run = !is_lacking || !messages.is_empty() || past.is_accepted_variant;
@@ -292,7 +293,12 @@ impl ChooseReplayed {
             } else {
                 // An ordered effect finds the event late or applied, unless it is named for the
                 // entity's newest event, or the entity's order was reset.
-                !effect.is_ordered() || past.is_entity_reset || is_named && !past.is_superseded
+                !effect.is_ordered()
+                    || match past.place {
+                        Some(PlaceInEntity::Superseded) => false,
+                        Some(PlaceInEntity::Newest) => is_named,
+                        Some(PlaceInEntity::Reset) | None => true,
+                    }
             };
             runs.push(EffectRun {
                 name: effect.name().to_owned(),

@@ -1,6 +1,6 @@
 //! Reads what a replay has to know about stored events: their states, and which effects have run.
 
-use std::collections::BTreeSet;
+use std::mem;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -8,7 +8,7 @@ use sekali_db::{Conn, Kind, from_row};
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::replayed::StateBeforeReplay;
-use sekali_sources::Effect;
+use sekali_sources::{Effect, Sources};
 
 use crate::detail_columns;
 use crate::store::attempts::{RecordedDecision, decode_decisions};
@@ -30,20 +30,29 @@ pub(super) struct EventPast {
     pub(super) has_payload: bool,
     pub(super) is_overtaken: bool,
     pub(super) is_accepted_variant: bool,
-    /// Whether another event is the newest of its entity.
-    pub(super) is_superseded: bool,
-    /// Whether its entity was reset, and has had no event since.
-    pub(super) is_entity_reset: bool,
+    /// Its place among its entity's events. `None` if no confirmation depends on that.
+    pub(super) place: Option<PlaceInEntity>,
     /// Whether an operator has dismissed it or its messages, and has not replayed it since.
     pub(super) is_dismissed: bool,
     /// The names of the effects that have run for it. `None` if its attempts are pruned.
-    pub(super) ran: Option<BTreeSet<String>>,
+    pub(super) ran: Option<Vec<String>>,
     /// The names of the effects that an attempt has run or skipped for it.
-    pub(super) considered: BTreeSet<String>,
+    pub(super) considered: Vec<String>,
     /// Whether any attempt has applied it.
     pub(super) was_applied: bool,
     /// Its stored messages, including those of a replay to a destination, which runs no effect.
     pub(super) messages: Vec<PastMessage>,
+}
+
+/// How an ordered effect would find an event, compared with the other events of its entity.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PlaceInEntity {
+    /// No other event is newer.
+    Newest,
+    /// Another event is the newest.
+    Superseded,
+    /// The entity was reset, and has had no event since.
+    Reset,
 }
 
 /// A message that an event has had.
@@ -57,11 +66,19 @@ pub(super) struct PastMessage {
 
 static EVENTS: Select = Select::new(
     concat!(
-        "i.source, i.event_type, i.event_id, i.attempts, i.response, i.http_status, i.allowed_effects, i.bypass_equal, \
-         i.overtaken_at, p.seq as payload_seq, e.last_event_id, e.reset_at, ",
-        detail_columns!()
+        "i.event_id, i.attempts, ",
+        detail_columns!(),
+        ", i.response, i.http_status, i.overtaken_at, i.source, i.event_type, i.allowed_effects, \
+         p.seq as payload_seq, i.bypass_equal"
     ),
-    "webhook_inbox i left join webhook_payloads p on p.seq = i.seq left join webhook_entities e \
+    "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
+    "i.seq = {0}",
+    &[Kind::Int],
+);
+
+static ENTITIES: Select = Select::new(
+    "e.last_event_id, e.reset_at",
+    "webhook_inbox i left join webhook_entities e \
      on e.source = i.source and e.scope = i.scope and e.entity_type = i.entity_type and e.entity_id = i.entity_id",
     "i.seq = {0}",
     &[Kind::Int],
@@ -87,11 +104,15 @@ struct HistoryRow {
     is_operator_note: bool,
     status: Option<Status>,
     reason: Option<Reason>,
-    decisions: String,
+    decisions: Vec<RecordedDecision>,
 }
 
 /// Reads these events, oldest first. Those that are pruned are left out.
-pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventPast>> {
+pub(super) async fn read_pasts(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+    sources: &Sources,
+) -> Result<Vec<EventPast>> {
     if seqs.is_empty() {
         return Ok(Vec::new());
     }
@@ -103,7 +124,7 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
             is_operator_note: row.get::<i64>("attempt")? == 0,
             status: row.get("status")?,
             reason: row.get("reason")?,
-            decisions: row.get("decisions")?,
+            decisions: decode_decisions(seqs[index], &row.get::<String>("decisions")?),
         };
         Ok((index, history_row))
     });
@@ -131,15 +152,11 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
         let state = stored_state(row)?;
         let status = state.status.unwrap_or(Status::Received);
         let processed_at_ms: Option<i64> = row.get("processed_at")?;
-        let overtaken_at_ms: Option<i64> = row.get("overtaken_at")?;
-        let last_event_id: Option<String> = row.get("last_event_id")?;
         let was_applied =
             status == Status::Processed || history.iter().any(HistoryRow::has_applied);
 
         Ok(EventPast {
             seq: seqs[index],
-            source: row.get("source")?,
-            event_type: row.get("event_type")?,
             before: StateBeforeReplay {
                 status,
                 reason: state.reason,
@@ -152,29 +169,64 @@ pub(super) async fn read_pasts(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<
                 lacked_effects: Vec::new(),
                 new_effects: Vec::new(),
             },
+            is_overtaken: status == Status::DeadLetter
+                && processed_at_ms.is_some()
+                && processed_at_ms == row.get("overtaken_at")?,
+            source: row.get("source")?,
+            event_type: row.get("event_type")?,
             allowed_effects: row.get::<Option<_>>("allowed_effects")?.unwrap_or_default(),
             has_payload: row.get::<Option<i64>>("payload_seq")?.is_some(),
-            is_overtaken: status == Status::DeadLetter
-                && overtaken_at_ms.is_some()
-                && overtaken_at_ms == processed_at_ms,
             is_accepted_variant: row.get("bypass_equal")?,
-            is_superseded: last_event_id.is_some_and(|id| id != state.event_id),
-            is_entity_reset: row.get::<Option<i64>>("reset_at")?.is_some(),
+            place: None,
             is_dismissed: status == Status::Discarded || ends_with_dismissal(history),
-            ran: effects_that_ran(seqs[index], was_applied, history),
+            ran: effects_that_ran(was_applied, history),
             considered: history
                 .iter()
-                .flat_map(|row| decode_decisions::<RecordedDecision>(seqs[index], &row.decisions))
-                .map(|decision| decision.effect)
+                .flat_map(|row| &row.decisions)
+                .map(|decision| decision.effect.clone())
                 .collect(),
             was_applied,
-            messages: messages[index].clone(),
+            messages: mem::take(&mut messages[index]),
             state,
         })
     });
     let mut events = events.await.step(STEP)?;
     events.sort_unstable_by_key(|event| event.seq);
+    read_places(conn, &mut events, sources).await?;
     Ok(events)
+}
+
+/// Sets the place of each event that has an ordered effect whose repetition needs a confirmation.
+///
+/// Few sources have such an effect. The other events skip this read, because it is the only one
+/// that jumps around in its table. All others follow the order of `seq`.
+async fn read_places(
+    conn: &mut Conn<'_>,
+    events: &mut [EventPast],
+    sources: &Sources,
+) -> Result<()> {
+    let needs_place = |event: &&mut EventPast| {
+        sources.get(&event.source).is_some_and(|source| {
+            let mut effects = source.effects_for(&event.event_type);
+            effects.any(|effect| effect.is_ordered() && effect.needs_confirmation())
+        })
+    };
+    let mut events = Vec::from_iter(events.iter_mut().filter(needs_place));
+    let keys: ValueRows<'_> = events.iter().map(|event| event.seq).collect();
+
+    let read = conn.select_all(&ENTITIES, &keys, |index, row| {
+        let event = &mut events[index];
+        let last_event_id: Option<String> = row.get("last_event_id")?;
+        event.place = Some(if row.get::<Option<i64>>("reset_at")?.is_some() {
+            PlaceInEntity::Reset
+        } else if last_event_id.is_some_and(|id| id != event.state.event_id) {
+            PlaceInEntity::Superseded
+        } else {
+            PlaceInEntity::Newest
+        });
+        Ok(())
+    });
+    read.await.step(STEP).map(drop)
 }
 
 impl EventPast {
@@ -211,11 +263,7 @@ fn ends_with_dismissal(history: &[HistoryRow]) -> bool {
 }
 
 /// Returns the names of the effects that have done something for an event, if that is known.
-fn effects_that_ran(
-    seq: i64,
-    was_applied: bool,
-    history: &[HistoryRow],
-) -> Option<BTreeSet<String>> {
+fn effects_that_ran(was_applied: bool, history: &[HistoryRow]) -> Option<Vec<String>> {
     // Attempts are pruned oldest first. If a replay comes before any attempt, the first is gone.
     let is_replay = |row: &&HistoryRow| row.reason == Some(Reason::Replayed);
     let first = history
@@ -225,11 +273,11 @@ fn effects_that_ran(
         return None;
     }
 
-    let applied = history.iter().filter(|row| row.has_applied());
-    let decisions =
-        applied.flat_map(|row| decode_decisions::<RecordedDecision>(seq, &row.decisions));
-    let names = decisions
-        .filter(RecordedDecision::has_run)
-        .map(|decision| decision.effect);
+    let names = history
+        .iter()
+        .filter(|row| row.has_applied())
+        .flat_map(|row| &row.decisions)
+        .filter(|decision| decision.has_run())
+        .map(|decision| decision.effect.clone());
     Some(names.collect())
 }
