@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::apply::side_paths::stored::would_deliver;
@@ -14,6 +15,10 @@ use sekali_sources::Sources;
 
 /// The most events whose histories one query reads.
 const BATCH_LEN: usize = 1_000;
+
+/// How many batches are read at the same time.
+/// Each takes a connection, which a preview in the console shares with the node's workers.
+const BATCHES_AT_ONCE: usize = 3;
 
 /// For how many events a replay would run one effect or forward.
 #[derive(Clone, Debug, Default)]
@@ -55,50 +60,36 @@ impl ReplayPreview {
         let span = FindSpan {
             filter: filter.clone(),
         };
-        let (mut from, end_of_span) = store.read(span).await?;
+        let (begin, end_of_span) = store.read(span).await?;
+        let end_seq = end_seq.min(end_of_span);
 
-        let mut preview = Self {
-            end_seq: end_seq.min(end_of_span),
-            ..Self::default()
-        };
-        while from < preview.end_seq {
+        let batches = stream::try_unfold(begin, |from| async move {
+            if from >= end_seq {
+                return Ok(None);
+            }
             let next = NextEvents {
                 filter: filter.clone(),
                 from,
-                below: preview.end_seq,
+                below: end_seq,
                 limit: BATCH_LEN,
             };
-            let seqs;
-            (seqs, from) = store.read(next).await?;
-            let choose = ChooseReplayed {
-                seqs,
-                filter: Some(filter.clone()),
-                scope: scope.clone(),
-                may_repeat: true,
-                sources: sources.clone(),
-            };
-            preview.add(store, choose).await?;
-        }
-        Ok(preview)
+            store.read(next).await.map(Some)
+        });
+        let choose = ChooseReplayed {
+            seqs: Vec::new(),
+            filter: Some(filter.clone()),
+            scope: scope.clone(),
+            may_repeat: true,
+            sources: sources.clone(),
+        };
+        Self::of_batches(store, &choose, batches.boxed(), end_seq).await
     }
 
     /// Counts the events that `choose` lists, which are in ascending order.
     pub async fn of_events(store: &Store, choose: &ChooseReplayed) -> Result<Self> {
-        let mut preview = Self {
-            end_seq: choose.seqs.last().map_or(0, |last| last + 1),
-            ..Self::default()
-        };
-        for seqs in choose.seqs.chunks(BATCH_LEN) {
-            let batch = ChooseReplayed {
-                seqs: seqs.to_vec(),
-                filter: choose.filter.clone(),
-                scope: choose.scope.clone(),
-                may_repeat: true,
-                sources: choose.sources.clone(),
-            };
-            preview.add(store, batch).await?;
-        }
-        Ok(preview)
+        let batches = stream::iter(choose.seqs.chunks(BATCH_LEN)).map(|seqs| Ok(seqs.to_vec()));
+        let end_seq = choose.seqs.last().map_or(0, |last| last + 1);
+        Self::of_batches(store, choose, batches.boxed(), end_seq).await
     }
 
     /// Returns how many events match, whether they would be queued or not.
@@ -132,21 +123,53 @@ impl ReplayPreview {
             .collect()
     }
 
-    async fn add(&mut self, store: &Store, choose: ChooseReplayed) -> Result<()> {
+    /// Counts the events of `batches`, in place of those that `choose` lists.
+    async fn of_batches(
+        store: &Store,
+        choose: &ChooseReplayed,
+        batches: BoxStream<'_, Result<Vec<i64>>>,
+        end_seq: i64,
+    ) -> Result<Self> {
+        let mut parts = batches
+            .map_ok(|seqs| {
+                let batch = ChooseReplayed {
+                    seqs,
+                    filter: choose.filter.clone(),
+                    scope: choose.scope.clone(),
+                    may_repeat: true,
+                    sources: choose.sources.clone(),
+                };
+                Self::of_batch(store, batch)
+            })
+            .try_buffered(BATCHES_AT_ONCE)
+            .boxed();
+
+        let mut preview = Self {
+            end_seq,
+            ..Self::default()
+        };
+        while let Some(part) = parts.try_next().await? {
+            preview.add(part);
+        }
+        Ok(preview)
+    }
+
+    async fn of_batch(store: &Store, choose: ChooseReplayed) -> Result<Self> {
+        let mut preview = Self::default();
         let mut chosen = Vec::new();
         for choice in store.read(choose.clone()).await? {
             match choice.effects {
                 Ok(effects) => {
                     chosen.push(choice.seq);
-                    self.add_effects(&effects);
+                    preview.add_effects(&effects);
                 }
-                Err(why) => *self.left_out.entry(why).or_default() += 1,
+                Err(why) => *preview.left_out.entry(why).or_default() += 1,
             }
         }
 
         let Some(to) = choose.scope.destination() else {
-            self.replayed += chosen.len();
-            return Ok(());
+            preview.replayed = chosen.len();
+            return Ok(preview);
         };
         while !chosen.is_empty() {
             let seqs = chosen.clone();
@@ -154,13 +177,32 @@ impl ReplayPreview {
             chosen.drain(..read_len);
             for event in events {
                 if would_deliver(&choose.sources, event, to) {
-                    self.replayed += 1;
+                    preview.replayed += 1;
                 } else {
-                    *self.left_out.entry(Omission::Unmatched).or_default() += 1;
+                    *preview.left_out.entry(Omission::Unmatched).or_default() += 1;
                 }
             }
         }
-        Ok(())
+        Ok(preview)
+    }
+
+    /// Adds the counts of the next batch.
+    fn add(&mut self, part: Self) {
+        self.replayed += part.replayed;
+        for (why, count) in part.left_out {
+            *self.left_out.entry(why).or_default() += count;
+        }
+
+        for effect in part.effects {
+            let Some(sum) = self.effects.iter_mut().find(|sum| sum.name == effect.name) else {
+                self.effects.push(effect);
+                continue;
+            };
+            sum.needs_confirmation |= effect.needs_confirmation;
+            sum.events += effect.events;
+            sum.lacking += effect.lacking;
+            sum.repeats += effect.repeats;
+        }
     }
 
     /// Counts one event's effects. Those that share a name count as one.

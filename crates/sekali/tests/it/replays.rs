@@ -3,13 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use sekali_db::error::Error;
 use sekali_engine::engine::{Engine, EngineOptions};
 use sekali_engine::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow, ReplayScope};
+use sekali_model::event::EntityKey;
 use sekali_model::limits::Limits;
 use sekali_model::reason::ReplayStatus;
+use sekali_repair::corrections::ResetEntity;
 use sekali_repair::replays::StartReplay;
 use sekali_sources::Sources;
+use sekali_status::reports::ReplayPreview;
 use sekali_testkit::PATIENCE;
 
 use super::outbox::{FakePublisher, accept_all, delivering_source, destination, rig, sent};
@@ -217,4 +221,77 @@ async fn two_processes_replay_each_event_once() {
     let replayed = "select count(*) from webhook_attempts where reason = 'replayed'";
     assert_eq!(rig.column(replayed).await, "700");
     other.stop(PATIENCE).await;
+}
+
+/// An ordered effect that adds, so that its repetition depends on the event's entity.
+const ORDERED_LOG: &str = r#"
+[[source.effect]]
+name = "log"
+kind = "sql"
+when = ["doc.updated"]
+order = "latest_wins"
+no_row = "skip"
+statements = ["update docs set event = :event where entity = :entity"]
+parameters = { entity = "/entity", event = "event:id" }
+"#;
+
+#[tokio::test]
+async fn a_preview_of_several_batches_counts_each_repetition_once() {
+    let config = docs("") + ORDERED_LOG;
+    let rig = Rig::start(&config).await;
+    for version in 1..=2 {
+        let body = |number| {
+            update(
+                &format!("e{number}v{version}"),
+                &format!("d{number}"),
+                version,
+            )
+        };
+        join_all((0..550).map(|number| rig.accept("docs", body(number)))).await;
+        rig.drain().await;
+    }
+    let deletion = r#"{"id":"last","type":"doc.deleted","entity":"other","version":1}"#;
+    rig.accept("docs", deletion.to_owned()).await;
+    rig.drain().await;
+
+    let store = rig.engine.store();
+    let entity = EntityKey {
+        source: "docs".into(),
+        scope: String::new(),
+        entity_type: String::new(),
+        entity_id: "d7".into(),
+    };
+    store.write(ResetEntity { entity }).await.unwrap();
+
+    let sources = Sources::new(sources(&config)).unwrap();
+    let filter = EventFilter::default();
+    let preview = async |scope| {
+        ReplayPreview::of_filter(store, &sources, &filter, &scope, i64::MAX)
+            .await
+            .unwrap()
+    };
+
+    // Unless it is named, the effect runs again only for the two events of the reset entity.
+    let all = preview(ReplayScope::AllEffects).await;
+    let counts = all
+        .effects
+        .iter()
+        .map(|one| (&*one.name, one.events, one.repeats));
+    assert_eq!(
+        Vec::from_iter(counts),
+        [
+            ("upsert docs", 1100, 0),
+            ("log", 1100, 2),
+            ("delete docs", 1, 0)
+        ]
+    );
+    assert_eq!((all.replayed, all.total()), (1101, 1101));
+
+    // If it is named, it also runs for the newest event of each of the 549 other entities.
+    let named = preview(ReplayScope::Effects(vec!["log".into()])).await;
+    assert_eq!(named.repeats(), ["log, for 551 events"]);
+    assert_eq!(
+        named.omissions(),
+        ["1 event: no chosen effect handles them"]
+    );
 }

@@ -18,7 +18,7 @@ use sekali_repair::replays::{StartReplay, check_effect_names};
 use sekali_sources::Sources;
 use sekali_status::reports::ReplayPreview;
 use sekali_terminal::exit_code::DONE;
-use sekali_terminal::output;
+use sekali_terminal::output::{self, Spinner};
 use sekali_verify::Environment;
 
 use super::scan::EventSelection;
@@ -110,7 +110,10 @@ impl ReplayArgs {
         }
 
         let mut choose = self.choice(&config, &store).await?;
+        let spinner = Spinner::new("checking what the replay would run");
         let preview = ReplayPreview::of_events(&store, &choose).await?;
+        drop(spinner);
+
         if self.event.is_none() {
             for omission in preview.omissions() {
                 output::note(&format!("leaves out {omission}"));
