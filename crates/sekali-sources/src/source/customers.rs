@@ -43,7 +43,7 @@ pub enum ObjectOwner {
 }
 
 /// What an event says about an object, for the comparison with a state. It is stored as JSON, and
-/// has only ids, states, amounts and times. Values are written as [`comparable`] returns them.
+/// has only ids, states, amounts and times. Values are written as `comparable` returns them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpectedChange {
     /// The member of the state that has the object.
