@@ -123,7 +123,7 @@ impl ReplayPreview {
             .collect()
     }
 
-    /// Counts the events of `batches`, in place of those that `choose` lists.
+    /// Counts the events of `batches`. `choose` supplies the filter and scope, and not the events.
     async fn of_batches(
         store: &Store,
         choose: &ChooseReplayed,

@@ -223,7 +223,7 @@ async fn two_processes_replay_each_event_once() {
     other.stop(PATIENCE).await;
 }
 
-/// An ordered effect that adds, so that its repetition depends on the event's entity.
+/// An ordered SQL effect. A replay repeats it only for the newest event of an entity.
 const ORDERED_LOG: &str = r#"
 [[source.effect]]
 name = "log"

@@ -44,7 +44,7 @@ pub(super) struct EventPast {
     pub(super) messages: Vec<PastMessage>,
 }
 
-/// How an ordered effect would find an event, compared with the other events of its entity.
+/// Whether an event is the newest of its entity. An ordered effect skips one that is not.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PlaceInEntity {
     /// No other event is newer.
@@ -196,7 +196,8 @@ pub(super) async fn read_pasts(
     Ok(events)
 }
 
-/// Sets the place of each event that has an ordered effect whose repetition needs a confirmation.
+/// Reads whether each event is its entity's newest, if that decides whether a replay would repeat
+/// an effect that needs a confirmation.
 ///
 /// Few sources have such an effect. The other events skip this read, because it is the only one
 /// that jumps around in its table. All others follow the order of `seq`.

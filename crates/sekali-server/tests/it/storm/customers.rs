@@ -302,7 +302,7 @@ fn paddles_scenarios_add_up_in_both_environments() {
 
 #[test]
 #[ignore = "needs Python"]
-fn a_storm_of_paddle_passes_a_ledger_and_fails_a_reversal_that_is_not_booked() {
+fn a_storm_of_paddle_passes_a_ledger_and_fails_one_that_never_corrects() {
     let store = TestStore::sqlite();
     let laptop = Laptop::start(&store, PADDLE, "live");
     let only = ["duplicates-2", "order-4", "forged"];
