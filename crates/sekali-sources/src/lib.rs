@@ -52,6 +52,7 @@ mod source;
 pub mod app;
 pub mod forward;
 pub mod handler;
+pub mod mirror;
 pub mod objects;
 pub mod outbox;
 

@@ -6,6 +6,7 @@
 //! `{/pointer}` is a value of the object.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use sekali_verify::api::{Auth, Call, Log, Paging};
 use sekali_verify::{Pointer, Span, ValueSources};
@@ -317,6 +318,11 @@ pub struct EndpointsApi {
 }
 
 impl ObjectApi {
+    /// Returns how far an answer may lag behind the provider's real state.
+    pub fn lag(&self) -> Duration {
+        self.lag.map_or(Duration::from_secs(5), Into::into)
+    }
+
     /// Reads a preset's description, and replaces its keys with the user's `overrides`.
     ///
     /// The list of objects is not replaced.

@@ -32,6 +32,7 @@ use crate::effect::{ContextPaths, Effect, EffectValues, RowEffect, ordered_table
 use crate::forward::Forward;
 use crate::handler::Handler;
 use crate::mapping::{FieldReader, Mapping};
+use crate::mirror::Mirror;
 use crate::objects::{CustomerReads, ObjectApi};
 
 mod addresses;
@@ -43,6 +44,7 @@ mod environment;
 mod fetch;
 mod ignored;
 mod mapping;
+mod mirror;
 mod payment;
 mod personal;
 mod private_paths;
@@ -156,6 +158,9 @@ pub struct Source {
     /// What `fetch_customers` reads, if it is set.
     #[doc(hidden)]
     pub customer_reads: Option<CustomerReads>,
+    /// The tables that Sekali keeps of the provider's objects, if `mirror` is set.
+    #[doc(hidden)]
+    pub mirror: Option<Arc<Mirror>>,
     /// Whether `import.handlers` applies.
     /// Messages to applications are then held until the first import is complete.
     pub imports_to_handlers: bool,
@@ -268,6 +273,7 @@ impl Source {
             lacks_event_id: preset.is_none() && config.map.event_id.is_none(),
             believes_unsigned_state: config.believes_unsigned_state(&objects),
             customer_reads: config.customer_reads(&objects)?,
+            mirror: config.build_mirror(&objects)?,
             objects,
             fetches: config.fetches(),
             knows_log: config.log_api().is_some(),

@@ -29,6 +29,7 @@ use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRe
 use crate::effect::{Effect, EffectDefinition, build_effects};
 use crate::forward::{FixedHeaders, Forward, ForwardSettings};
 use crate::mapping::{ActiveRules, Mapping};
+use crate::mirror::MirrorSetting;
 
 /// The settings of one source.
 #[derive(Clone, Debug, Deserialize)]
@@ -164,6 +165,8 @@ pub struct SourceDefinition {
     /// Whether an event about a customer's plan or money makes Sekali read that customer's whole
     /// state, or which parts of it.
     pub fetch_customers: Option<FetchCustomers>,
+    /// Whether Sekali keeps a table for each kind of the provider's objects, or for which kinds.
+    pub mirror: Option<MirrorSetting>,
     /// What applying an event does.
     #[serde(default)]
     pub effect: Vec<EffectDefinition>,

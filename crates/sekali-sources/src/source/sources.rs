@@ -63,6 +63,7 @@ impl Sources {
         all.tables = Arc::new(tables);
 
         all.check_attempts()?;
+        super::mirror::check_mirror_tables(all.by_id.values().map(|source| &**source))?;
         Ok(all)
     }
 

@@ -132,7 +132,7 @@ impl Filter {
     /// Evaluates a condition like `.account == null` on a document that is parsed already.
     /// Returns `None` if only jq can decide.
     ///
-    /// Every effect of Stripe's mirror has such a condition. The round trip to a helper, which
+    /// Such a condition keeps out Stripe's connected accounts. The round trip to a helper, which
     /// parses the body again, would cost more than the rest of the effect.
     pub(crate) fn test_parsed(&self, document: &Json<'_>) -> Option<bool> {
         let (Some(member), Json::Object(_)) = (&self.null_member, document) else {
