@@ -57,6 +57,7 @@ grant select, insert, update, delete on webhook_missing to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_import_marks to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_unhandled to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_customer_reads to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_mirror_rows to sekali_receiver@'%';
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
 -- Replays: progress can change, but not the filter, author or reason.
@@ -102,6 +103,7 @@ grant select, delete on webhook_addresses to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';
 grant select, delete on webhook_unhandled to sekali_keeper@'%';
 grant select, delete on webhook_customer_reads to sekali_keeper@'%';
+grant select, delete on webhook_mirror_rows to sekali_keeper@'%';
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (source, api_host, pruned_until) on webhook_reconciliations to sekali_keeper@'%';
 -- Erasing an entity replaces its id everywhere.
@@ -116,6 +118,30 @@ grant update (sort_key) on webhook_outbox to sekali_keeper@'%';
 grant select, update (origins) on webhook_origins to sekali_keeper@'%';
 grant select, update (subject, why) on webhook_audit to sekali_keeper@'%';
 grant select, update (reason, filter, payload_filter) on webhook_replays to sekali_keeper@'%';
+
+-- The receiver writes the tables of mirrors, and the keeper erases from them. Only a procedure can loop over tables.
+drop procedure if exists sekali_grant_mirrors;
+delimiter //
+create procedure sekali_grant_mirrors()
+begin
+    declare name text;
+    declare mirrors cursor for select table_name from information_schema.tables
+        where table_schema = database() and table_comment = 'A mirror. Only Sekali writes this table.';
+    declare exit handler for not found begin end;
+    open mirrors;
+    loop
+        fetch mirrors into name;
+        set @receiver = concat('grant select, insert, update, delete on `', name, '` to sekali_receiver@''%''');
+        set @keeper = concat('grant select, delete on `', name, '` to sekali_keeper@''%''');
+        prepare statement from @receiver;
+        execute statement;
+        prepare statement from @keeper;
+        execute statement;
+    end loop;
+end //
+delimiter ;
+call sekali_grant_mirrors();
+drop procedure sekali_grant_mirrors;
 
 -- The reader sees no bodies.
 grant select on sekali_events to sekali_reader@'%';

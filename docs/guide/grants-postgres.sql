@@ -52,7 +52,7 @@ grant select, insert, update, delete on webhook_destinations to sekali_receiver;
 grant select, insert, update, delete on webhook_traffic, webhook_cursors, webhook_fields to sekali_receiver;
 -- Reconciling, imports and what they have found.
 grant select, insert, update, delete on webhook_reconciliations, webhook_missing, webhook_import_marks, webhook_unhandled,
-    webhook_customer_reads to sekali_receiver;
+    webhook_customer_reads, webhook_mirror_rows to sekali_receiver;
 -- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at, outcome) on webhook_replays to sekali_receiver;
 -- Access to the console, and the append-only audit log.
@@ -98,7 +98,8 @@ grant update (body, topic, error_message, processing_status, status_reason, next
 grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_holder,
               state_before_replay) on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
-grant select, delete on webhook_row_keys, webhook_addresses, webhook_missing, webhook_unhandled, webhook_customer_reads to sekali_keeper;
+grant select, delete on webhook_row_keys, webhook_addresses, webhook_missing, webhook_unhandled, webhook_customer_reads,
+    webhook_mirror_rows to sekali_keeper;
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (pruned_until) on webhook_reconciliations to sekali_keeper;
 -- Erasing an entity replaces its id everywhere.
@@ -113,6 +114,23 @@ grant update (sort_key) on webhook_outbox to sekali_keeper;
 grant select, update (origins) on webhook_origins to sekali_keeper;
 grant select, update (subject, why) on webhook_audit to sekali_keeper;
 grant select, update (reason, filter, payload_filter) on webhook_replays to sekali_keeper;
+
+-- The receiver writes the tables of mirrors, and the keeper erases from them.
+do $$
+declare mirror record;
+begin
+    for mirror in select oid::regclass as name, relrowsecurity from pg_class
+        where obj_description(oid, 'pg_class') = 'A mirror. Only Sekali writes this table.' and pg_table_is_visible(oid)
+    loop
+        execute format('grant select, insert, update, delete on %s to sekali_receiver', mirror.name);
+        execute format('grant select, delete on %s to sekali_keeper', mirror.name);
+        if mirror.relrowsecurity then
+            execute format('drop policy if exists sekali_mirror on %s', mirror.name);
+            execute format('create policy sekali_mirror on %s to sekali_receiver, sekali_keeper using (true)', mirror.name);
+        end if;
+    end loop;
+end;
+$$;
 
 -- The reader sees no bodies.
 grant select on sekali_events, sekali_deliveries to sekali_reader;

@@ -116,6 +116,7 @@ pub use guard::Interruption;
 pub use locks::{ForeignLock, LockScope, ReadTableLocks, UsedTable};
 pub use losses::DataLossRisk;
 pub use migrations::Migration;
+pub use namespace::MIRROR_MARK;
 pub use namespace::private::revoke_public;
 pub use namespace::survey::NamespaceSurvey;
 pub use network::notifications::ListenerEvent;
@@ -149,3 +150,7 @@ pub use tables::wrong_unit::WrongUnit;
 pub use tables::{TableWriter, WriteKind, WriteOutcome, WrittenColumns};
 pub use transaction::Transaction;
 pub use value::{Kind, Value};
+
+/// The type of a provider's id on MySQL and MariaDB, whose usual collations ignore case.
+pub const MYSQL_EXACT_KEY: &str =
+    "varchar(255) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */";

@@ -38,6 +38,9 @@ const MAX_NAME_LEN: usize = 63;
 /// looks for it too.
 pub(crate) const PLACED: &str = "placed_by_store_schema";
 
+/// The comment of each table of a mirror. The grants scripts look for it too.
+pub const MIRROR_MARK: &str = "A mirror. Only Sekali writes this table.";
+
 /// Refuses settings that cannot work, without connecting.
 pub(crate) fn check_settings(settings: &StoreSettings) -> Result<()> {
     let name = settings.postgres_schema.as_deref();

@@ -8,7 +8,7 @@ use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::migrations;
 use crate::namespace::search_path::SearchPath;
 use crate::namespace::survey::{Namespace, NamespaceSurvey};
-use crate::namespace::{KEY, PLACED, identifier, literal, qualified};
+use crate::namespace::{KEY, MIRROR_MARK, PLACED, identifier, literal, qualified};
 use crate::settings::{OtherTables, Schema, StoreSettings};
 
 const MOVE: &str = "move Sekali's tables";
@@ -136,6 +136,13 @@ fn move_objects(installation: &Namespace, to: &str, is_placed: bool) -> String {
     for table in migrations::relations() {
         sql += &format!("alter table if exists {from}.{table} set schema {to};");
     }
+    sql += &format!(
+        "do $move$ declare name regclass; begin for name in select oid from pg_class
+            where relnamespace = {}::regnamespace and obj_description(oid, 'pg_class') = '{MIRROR_MARK}'
+        loop execute format('alter table %s set schema %s', name, {}); end loop; end $move$;",
+        literal(&from),
+        literal(&to)
+    );
     for function in migrations::created("function") {
         sql += &format!("alter function {from}.{function}() set schema {to};");
     }

@@ -14,7 +14,8 @@ module Sekali
     webhook_audit webhook_cursors webhook_customer_reads webhook_deliveries webhook_destinations
     webhook_entities webhook_erasure_key webhook_erasures webhook_fields webhook_first_imports
     webhook_fitted_effects webhook_handshakes webhook_import_marks webhook_inbox webhook_incidents
-    webhook_missing webhook_nodes webhook_ordered_names webhook_origins webhook_outages
+    webhook_mirror_rows webhook_missing webhook_nodes webhook_ordered_names webhook_origins
+    webhook_outages
     webhook_outbox webhook_outbox_attempts webhook_outbox_parcels webhook_parcels webhook_payloads
     webhook_positions webhook_reconciliations webhook_rejected_requests webhook_rejections
     webhook_replays webhook_requests webhook_row_keys webhook_row_owners webhook_schema
