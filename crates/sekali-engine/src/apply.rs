@@ -286,7 +286,7 @@ impl Worker {
 
     /// Fails or holds the events that must not be tried.
     /// It forwards the others if their source has a forward, and applies them.
-    async fn apply_prepared(&self, events: PreparedEvents, leases: &Mutex<Leases>) {
+    async fn apply_prepared(&self, mut events: PreparedEvents, leases: &Mutex<Leases>) {
         for (event, failure) in &events.unusable {
             self.fail(event, leases, failure, events.took).await;
         }
@@ -295,6 +295,13 @@ impl Worker {
             // The events stay leased, and are released with the job.
             self.claims
                 .store_failed("note the customers to read", &error);
+            return tokio::time::sleep(ERROR_BACKOFF).await;
+        }
+
+        if !self.mirrors.is_empty()
+            && let Err(error) = Box::pin(self.write_mirrors(&mut events.usable)).await
+        {
+            self.claims.store_failed("write the mirror", &error);
             return tokio::time::sleep(ERROR_BACKOFF).await;
         }
 

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::admit::admission::{Admission, AdmissionTasks};
 use crate::apply::side_paths::customers::ReaderSignals;
 use crate::apply::side_paths::fetcher::Fetchers;
+use crate::apply::side_paths::mirror;
 use crate::apply::{
     AllForwardGroups, Applier, OwnerCache, SchemaChecks, Watchdog, Worker, longest_lease,
     source_queues,
@@ -100,7 +101,7 @@ pub struct Engine {
     claiming_tasks: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
     schema_checks: Arc<SchemaChecks>,
-    customers_due: watch::Sender<()>,
+    reads_due: watch::Sender<()>,
     /// Stops the tasks that claim work.
     pause: StopSignal,
     /// Stops the tasks that serve synchronous requests.
@@ -120,6 +121,7 @@ impl Engine {
             let keys = [
                 ("fetch", source.fetch().is_some()),
                 ("fetch_customers", source.customer_reads.is_some()),
+                ("mirror", source.mirror.is_some()),
             ];
             if let Some((key, _)) = keys.into_iter().find(|(_, is_set)| *is_set) {
                 let key = format!("source.{}.{key}", source.id);
@@ -222,7 +224,7 @@ impl Engine {
             claiming_tasks,
             pull,
             schema_checks,
-            customers_due: worker.customers_due,
+            reads_due: worker.reads_due,
             pause,
             stop,
             wake,
@@ -281,7 +283,7 @@ impl Engine {
     #[doc(hidden)]
     pub fn reader_signals(&self) -> ReaderSignals {
         ReaderSignals {
-            customers_due: self.customers_due.clone(),
+            reads_due: self.reads_due.clone(),
             workers: self.wake.clone(),
         }
     }
@@ -561,7 +563,8 @@ fn new_worker(
         delivery_wakes: delivery.wakes().into(),
         relay: None,
         fetchers: Fetchers::default(),
-        customers_due: watch::Sender::new(()),
+        mirrors: mirror::writers(sources),
+        reads_due: watch::Sender::new(()),
         forward_groups: AllForwardGroups::of(sources),
     }
 }

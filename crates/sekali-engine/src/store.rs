@@ -49,6 +49,7 @@ mod held;
 mod inbox;
 mod leases;
 mod low_priority;
+pub mod mirror;
 mod next_due;
 pub mod origins;
 pub mod outbox;

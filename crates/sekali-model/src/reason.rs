@@ -493,6 +493,10 @@ codes! {
             redrive --unusable`. If `sekali refusals list` shows this reason, those events were \
             not stored, so have the sender resend them. If the sender has neither, write `order = \
             \"none\"` in the effect, and the event that arrives last wins.";
+        Mirrored = "mirrored",
+            "The event's object went into the mirror, and no effect handles the event.",
+            "Nothing. If `sekali events show ID` says that the row is not written yet, `sekali \
+            status` names the cause.";
         // Order.
         OlderVersion = "older_version",
             "The entity already has a higher version.",

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use crate::clock::millis;
 
+/// The time between two looks at whether the tables of a mirror were dropped or emptied.
+pub const CHECK_MIRROR: Timing = Timing::seconds(30);
 /// The time between two heartbeats of a node.
 pub const HEARTBEAT: Timing = Timing::seconds(10);
 /// A node is gone after two missed heartbeats.

@@ -26,6 +26,7 @@ use sekali_sources::outbox::Message;
 use sekali_sources::{Effect, EffectPlan, Entrance, FieldReader, Source, Sources};
 use sekali_verify::{Environment, Revision};
 
+use crate::store::mirror::Written;
 use crate::store::row_keys::{self, RowKeyEntry};
 use crate::store::{RunningReplay, find_event};
 
@@ -73,6 +74,8 @@ pub(crate) struct MatchedEvent {
     pub(crate) answer: Option<StoredAnswer>,
     /// Says which of the application's handlers the forward ran.
     pub(crate) handled: Option<AppAnswer>,
+    /// What the event has done to its source's mirror.
+    pub(crate) mirrored: Option<Written>,
     /// How long the forward took.
     pub(crate) took: Duration,
 }
@@ -381,6 +384,7 @@ pub(super) fn prepare_for(
         body,
         answer: None,
         handled: None,
+        mirrored: None,
         took: Duration::ZERO,
         source: source.clone(),
         plans,

@@ -6,6 +6,7 @@
 //! | `synchronous`, `forward` | senders that wait for an answer, and applications that give it |
 //! | `notices`, [`fetcher`] | deliveries whose object has to be read from the provider |
 //! | [`customers`] | events after which their customer has to be read from the provider |
+//! | `mirror` | events whose objects belong in their source's mirror |
 //! | `replay`, [`resend`] | stored events that an operator wants applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
@@ -19,6 +20,7 @@ pub mod fetcher;
 pub mod forget;
 pub(super) mod forward;
 pub mod import;
+pub(crate) mod mirror;
 mod notices;
 pub(super) mod replay;
 pub mod resend;

@@ -16,6 +16,7 @@ use super::load::OwnerCache;
 use super::schema_checks::SchemaChecks;
 use super::side_paths::fetcher::Fetchers;
 use super::side_paths::forward::groups::AllForwardGroups;
+use super::side_paths::mirror::MirrorWriters;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::WakeSignal;
 
@@ -42,8 +43,10 @@ pub(crate) struct Worker {
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
     /// Reads the objects of notices.
     pub(crate) fetchers: Fetchers,
-    /// Tells the readers of customers in this process that they have work.
-    pub(crate) customers_due: watch::Sender<()>,
+    /// Writes the mirror of each source that has one.
+    pub(crate) mirrors: MirrorWriters,
+    /// Tells this process's readers of customers and of mirrors that they have work.
+    pub(crate) reads_due: watch::Sender<()>,
     /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
     /// Notified when there are new messages to deliver.

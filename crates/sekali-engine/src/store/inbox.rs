@@ -86,6 +86,7 @@ use admission::{ADMIT_STEP, ADMIT_TIMEOUT};
 pub use admission::{AdmissionResult, WorkerLease};
 pub use codes::IsStored;
 use columns::{event_columns, has_facts, shared_len, shared_values};
+pub(super) use erased::read_erasure_times;
 pub use erased::{erased_at, is_customer_erased};
 pub use fast_path::FastAdmit;
 use key::{EventKey, event_key};

@@ -330,9 +330,9 @@ warnings! {
             end of the old one can overwrite the new one.",
         remedy: "Keep a [mirror](../use/mirror.md), which is a table with one row for each \
             subscription, and derive the plan from all of the customer's rows. For Stripe, `sekali \
-            init --add --mirror subscription --api-key env:NAME` adds the table and its effect. \
-            After `sekali migrate`, `sekali import SOURCE --yes` fills it. This query then finds \
-            the price of the newest subscription that is in force, or no row if there is none:\n\n\
+            init --add --mirror subscription --api-key env:NAME` adds one, which the server \
+            fills. This query then finds the price of the newest subscription that is in force, or \
+            no row if there is none. On PostgreSQL, write `sekali.` before the table's name:\n\n\
             ```sql\n\
             select price from stripe_subscriptions\n\
             where customer = :customer and status in ('active', 'trialing', 'past_due')\n\

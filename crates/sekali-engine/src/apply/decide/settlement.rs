@@ -13,6 +13,7 @@ use sekali_verify::Environment;
 
 use super::mismatch::mismatch;
 use crate::apply::prepare::{Exclusion, MatchedEvent};
+use crate::store::mirror::{RowChange, Written};
 use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, StatusUpdate};
 
 /// Returns the status of an event whose effects have run.
@@ -47,7 +48,32 @@ pub(crate) fn status_update(
         Some([from, to]) => Some(format!("from {from} to {to}")),
         None => notes(matched, effects),
     };
+    if let Some(written) = &matched.mirrored
+        && update.status == Status::IgnoredUnmatched
+    {
+        return only_mirrored(update, written);
+    }
     update
+}
+
+/// Returns the status of an event that has run no effect, and whose object is for the mirror.
+fn only_mirrored(update: StatusUpdate, written: &Written) -> StatusUpdate {
+    let (status, reason) = match written.change {
+        RowChange::Late => (Status::IgnoredOutOfOrder, Reason::OlderTime),
+        _ => (Status::Processed, Reason::Mirrored),
+    };
+    let message = match &written.change {
+        RowChange::Erased => Some("the object was erased, so it gets no row".to_owned()),
+        RowChange::Unwritten(problem) => Some(format!("the row is not written yet: {problem}")),
+        _ if written.is_due => Some("Sekali also reads the object from the provider".to_owned()),
+        _ => None,
+    };
+    StatusUpdate {
+        status,
+        reason: Some(reason),
+        message,
+        ..update
+    }
 }
 
 /// Returns the detail code of an event whose effects have run.

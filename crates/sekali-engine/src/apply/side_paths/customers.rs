@@ -13,22 +13,22 @@ use crate::apply::worker::Worker;
 use crate::queue::wake::WakeSignal;
 use crate::store::customer_reads::{AskForReads, NewRead};
 
-/// Connects the reader of a source's customers with the workers of its process.
+/// Connects the reader of a source's customers, or of its mirror, with the workers of its process.
 #[derive(Clone)]
 pub struct ReaderSignals {
-    pub(crate) customers_due: watch::Sender<()>,
+    pub(crate) reads_due: watch::Sender<()>,
     pub(crate) workers: WakeSignal,
 }
 
 impl ReaderSignals {
     /// Returns a receiver that changes whenever this process has asked for a read.
     pub fn asked(&self) -> watch::Receiver<()> {
-        self.customers_due.subscribe()
+        self.reads_due.subscribe()
     }
 
     /// Announces that a read was asked for.
     pub fn announce_read(&self) {
-        self.customers_due.send_replace(());
+        self.reads_due.send_replace(());
     }
 
     /// Announces that a state was stored.
@@ -55,7 +55,7 @@ impl Worker {
 
         if !reads.is_empty() {
             self.claims.store.write(AskForReads(reads)).await?;
-            self.customers_due.send_replace(());
+            self.reads_due.send_replace(());
         }
         Ok(())
     }

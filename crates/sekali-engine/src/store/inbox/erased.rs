@@ -153,22 +153,39 @@ async fn read_marks(
     Ok(marks)
 }
 
+/// Returns the time of the last erasure among each list of masks, in milliseconds UTC.
+pub(in crate::store) async fn read_erasure_times(
+    conn: &mut Conn<'_>,
+    lists: &[Vec<String>],
+) -> Result<Vec<Option<i64>>> {
+    let mut owners = Vec::new();
+    let mut rows = ValueRows::with_capacity(1, lists.len());
+    for (index, masks) in lists.iter().enumerate() {
+        for mask in masks {
+            owners.push(index);
+            rows.push([mask.as_str().into()]);
+        }
+    }
+
+    let found = conn.select_all(&MARKS, &rows, |index, row| {
+        Ok((owners[index], row.get("erased_at")?))
+    });
+    let mut times = vec![None; lists.len()];
+    for (owner, erased_at_ms) in found.await.step("look for erasures")? {
+        times[owner] = times[owner].max(erased_at_ms);
+    }
+    Ok(times)
+}
+
 /// Returns whether a customer, or that customer's tenant, was ever erased.
 pub async fn is_customer_erased(conn: &mut Conn<'_>, customer: &CustomerKey) -> Result<bool> {
     let Some(erasure_key) = ErasureKey::read(conn).await? else {
         return Ok(false);
     };
     let CustomerKey { source, scope, id } = customer;
-    let masks = [
+    let masks = vec![
         erasure_key.tenant(source, scope),
         erasure_key.customer(source, scope, id),
     ];
-
-    let mut rows = ValueRows::with_capacity(1, masks.len());
-    for mask in &masks {
-        rows.push([mask.as_str().into()]);
-    }
-    let times = conn.select_all(&MARKS, &rows, |_, row| row.get::<Option<i64>>("erased_at"));
-    let times = times.await.step("look for erasures")?;
-    Ok(times.iter().any(Option::is_some))
+    Ok(read_erasure_times(conn, &[masks]).await?[0].is_some())
 }
