@@ -30,6 +30,7 @@ use crate::reports::EventHistory;
 pub mod addresses;
 pub mod bodies;
 mod index;
+mod mirrored;
 pub mod open_reads;
 mod search;
 pub mod states;

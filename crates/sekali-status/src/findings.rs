@@ -10,6 +10,7 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_sources::SourceDefinition;
 use serde::{Deserialize, Serialize};
 
+pub mod mirror;
 pub mod missing;
 pub(crate) mod notices;
 pub mod rows;
@@ -97,6 +98,9 @@ pub struct JobFindings {
     pub failure: Option<String>,
     /// A remark for the operator, which is not a problem.
     pub note: Option<String>,
+    /// The risks that only `doctor` shows, each with its remedy. They are not stored.
+    #[serde(skip)]
+    pub risks: Vec<(String, String)>,
     /// How many requests the run made.
     pub requests: u64,
 }

@@ -51,6 +51,7 @@ use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::clock::millis;
+use sekali_sources::mirror::Mirror;
 use sekali_sources::{Source, SourceDefinition};
 use tokio::sync::watch;
 
@@ -68,6 +69,7 @@ mod handlers;
 mod ignored;
 mod incidents;
 mod kinds;
+mod mirror;
 mod missing;
 mod order;
 mod problem;
@@ -170,6 +172,12 @@ pub struct WatchedSource {
     built: Option<Arc<Source>>,
 }
 
+impl WatchedSource {
+    fn mirror(&self) -> Option<&Mirror> {
+        self.built.as_ref()?.mirror.as_deref()
+    }
+}
+
 impl From<&SourceDefinition> for WatchedSource {
     fn from(source: &SourceDefinition) -> Self {
         let built = Source::without_secrets(source.clone()).ok().map(Arc::new);
@@ -183,7 +191,7 @@ impl From<&SourceDefinition> for WatchedSource {
         );
         let has_first_import = built
             .as_ref()
-            .is_some_and(|built| built.imports_to_handlers);
+            .is_some_and(|built| built.imports_to_handlers && built.mirror.is_none());
         if has_first_import && !jobs.contains(&ProviderJob::Import) {
             jobs.insert(0, ProviderJob::Import);
         }
@@ -224,6 +232,7 @@ struct DetectorFacts<'a> {
     ignored: Vec<ignored::EventFacts>,
     lost_order: Vec<LostOrder>,
     providers: Vec<provider::ProviderFacts<'a>>,
+    mirrors: Vec<mirror::MirrorFacts<'a>>,
     customers: Vec<customers::WaitingCustomers>,
     lost_events: Vec<missing::LostEventFacts<'a>>,
     incidents: Vec<incidents::IncidentFacts>,
@@ -243,6 +252,7 @@ impl<'a> DetectorFacts<'a> {
             ignored: ignored::read(store, facts, settings).await?,
             lost_order: order::read(store, settings).await,
             providers: provider::read(store, settings).await?,
+            mirrors: mirror::read(store, settings).await?,
             customers: customers::read(store, settings).await?,
             lost_events: missing::read(store, facts, settings).await?,
             incidents: incidents::read(store, facts, settings).await?,
@@ -264,6 +274,7 @@ impl<'a> DetectorFacts<'a> {
             ignored::detect(&self.ignored),
             order::detect(facts, &self.lost_order),
             provider::detect(facts, &self.providers),
+            mirror::detect(&self.mirrors, facts.traffic.now_ms),
             customers::detect(facts, &self.customers, settings),
             missing::detect(&self.lost_events),
             incidents::detect(facts, &self.incidents, settings),

@@ -109,7 +109,7 @@ struct Indicators(Vec<IndicatorRow>);
 type IndicatorRow = (i64, Option<i64>, [Option<String>; 3]);
 
 /// The queries that select a number, each as its `select` and its `from`.
-const NUMBER_QUERIES: [(&str, &str); 11] = [
+const NUMBER_QUERIES: [(&str, &str); 12] = [
     // Every request, event and attempt.
     ("max(id)", "webhook_deliveries"),
     ("max(seq)", "webhook_inbox"),
@@ -123,6 +123,10 @@ const NUMBER_QUERIES: [(&str, &str); 11] = [
     ("max(updated_at)", "webhook_incidents"),
     ("last_id", "webhook_cursors where name = '{fields}'"),
     ("count(problem)", "webhook_customer_reads"),
+    (
+        "count(problem)",
+        "webhook_mirror_rows where due_at is not null",
+    ),
     // An object counts as unhandled only once its webhook has had time to arrive.
     ("count(*)", "webhook_unhandled where found_at <= ({now})"),
 ];
@@ -131,7 +135,7 @@ const NUMBER_QUERIES: [(&str, &str); 11] = [
 /// Each text has its own column, since MySQL refuses a union of texts with different collations.
 const TEXT_QUERIES: &str = "select cast(-1 as {int}) as part, reload_request as amount, report, null as findings, null as problem \
     from webhook_nodes where stopped_at is null and seen_at > ({now}) - ? \
-    union all select -2, compared_at, null, findings, problem from webhook_reconciliations";
+    union all select -2, compared_at, null, coalesce(findings, scheduled_rest), problem from webhook_reconciliations";
 
 struct ReadIndicators;
 

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::addresses::WithAddress;
 use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents, read_each_body};
 use super::index::{NewestEvents, WithId};
+use super::mirrored::FindMirrored;
 use super::{CustomerReader, Timeline};
 use crate::matching::addresses_in;
 use crate::reports::{EventRow, ReadEvents};
@@ -83,6 +84,9 @@ impl CustomerReader {
             limit: MAX_MATCHES + 1,
         };
         let mut customers = store.read(with_id).await?;
+        let mirrored = self.find_mirrored(store, text, address.clone()).await?;
+        customers.retain(|customer| !mirrored.contains(customer));
+        customers.splice(..0, mirrored.iter().cloned());
 
         let (with_address, indexed_to) = match address.clone() {
             Some(address) => {
@@ -131,6 +135,7 @@ impl CustomerReader {
 
         let mut timelines = Vec::new();
         for customer in customers {
+            let is_mirrored = mirrored.contains(&customer);
             let newest = NewestEvents {
                 customer: customer.clone(),
                 below: i64::MAX,
@@ -142,12 +147,13 @@ impl CustomerReader {
                 .filter(|hit| !hit.is_indexed && hit.customer.as_ref() == Some(&customer));
             let found = hits.map(|hit| hit.seq).collect();
             let indexed = store.read(newest).await?;
-            timelines.push(
-                self.page(store, customer, indexed, found, MAX_MATCHES)
-                    .await?,
-            );
+            let timeline = self
+                .page(store, customer, indexed, found, MAX_MATCHES)
+                .await?;
+            if is_mirrored || !timeline.events.is_empty() {
+                timelines.push(timeline);
+            }
         }
-        timelines.retain(|timeline| !timeline.events.is_empty());
 
         let (events, _) = store.read(ReadEvents { seqs }).await?;
         let mut other_events: Vec<EventRow> = events.into_iter().map(|event| event.row).collect();
@@ -159,6 +165,35 @@ impl CustomerReader {
             looked_back: scanned.looked_back,
             damaged: scanned.damaged,
         })
+    }
+
+    /// Finds the customers with an id or an address in the mirrors, unless their ids are private.
+    async fn find_mirrored(
+        &self,
+        store: &Store,
+        id: &str,
+        address: Option<String>,
+    ) -> Result<Vec<CustomerKey>> {
+        if self.sources.iter().all(|source| source.mirror.is_none()) {
+            return Ok(Vec::new());
+        }
+        let find = FindMirrored {
+            id: id.to_owned(),
+            address,
+            limit: MAX_MATCHES + 1,
+        };
+        let mut found = store.read(find).await?;
+        found.retain(|customer| {
+            let source = self.sources.get(&customer.source);
+            source
+                .and_then(|source| source.mirror.as_ref())
+                .is_some_and(|mirror| {
+                    let body = mirror.event_about(&customer.id);
+                    let shown = self.shown_body(&customer.source, body.as_bytes());
+                    String::from_utf8_lossy(&shown).contains(&customer.id)
+                })
+        });
+        Ok(found)
     }
 
     /// Reads an event's customer, and checks whether the event has the id or the address.

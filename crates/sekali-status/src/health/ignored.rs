@@ -106,7 +106,7 @@ pub(super) async fn read(
 
 /// Returns whether a source is meant to do more than store its events.
 fn has_work(source: &Source) -> bool {
-    !source.effects.is_empty() || source.forward.is_some()
+    !source.effects.is_empty() || source.forward.is_some() || source.mirror.is_some()
 }
 
 async fn are_newest_idle(

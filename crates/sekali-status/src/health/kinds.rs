@@ -903,7 +903,8 @@ problems! {
             - If it will go on handling that type, list the other types in `reconcile.types`.",
         rule: "A schedule fills in a missing event if `reconcile.types` names its type, or if \
             Sekali had already received a webhook of that type when the event happened. The \
-            default, `*`, names no type. Any other missing event that you handle begins this \
+            default, `*`, names no type. An event that only writes rows, or makes Sekali read \
+            its customer, is always filled in. Any other missing event that you handle begins this \
             problem.\n\n\
             The problem ends when the events are stored. A dismissal covers only the events found \
             so far.",
@@ -911,7 +912,8 @@ problems! {
         dismissal: DismissalRule::Causes,
     }
     RowsDiffer {
-        means: "A scheduled import has found rows that differ from the provider's data.",
+        means: "A scheduled import has found rows that differ from the provider's data, or Sekali \
+            cannot bring rows of a mirror up to date.",
         reported_after: "the import that finds it",
         subject: Source,
         link: "/sources#source-{subject}",
@@ -920,10 +922,12 @@ problems! {
             problem at once.\n\n\
             If the differences are intended, narrow the schedule with `import.columns`, or run \
             `sekali sources dismiss SOURCE rows_differ`.\n\n\
-            If the first import could not write an object to the mirror, the handlers of that \
+            For a mirror, remove the cause that the error names. Sekali tries again within an \
+            hour, and `sekali import SOURCE --yes` does so at once.\n\n\
+            If the first import could not write an object with your effects, the handlers of that \
             object's customer wait until its row is written. Correct the object at the provider, \
             or the effect, and run `sekali import SOURCE --yes`. A dismissal also ends the wait, \
-            but the handlers then see a mirror that lacks the row.",
+            but the handlers then see a table that lacks the row.",
         rule: "The problem begins if rows still differ after a scheduled run. A row stops counting \
             within a minute after an event has written it.\n\n\
             After a dismissal, the problem returns if another column differs, or if more rows \
@@ -1068,16 +1072,18 @@ problems! {
             ends when a run succeeds.",
     }
     ImportFailed {
-        means: "The last scheduled import failed or was incomplete.",
+        means: "The last scheduled import failed or was incomplete, or a kind of a mirror could not \
+            be imported.",
         reported_after: "that import",
         subject: Source,
         link: "/?source={subject}",
         remedy: "`sekali status` shows the cause, such as an API key that lacks a permission. \
             Remove it, and check with `sekali import SOURCE`, which writes no rows without \
-            `--yes`.",
+            `--yes`. If you do not need a kind of a mirror, list only the others in `mirror`.",
         rule: "Sekali retries a failed run after a minute. The delay doubles with each further \
             failure, up to an hour or up to the schedule's interval, whichever is shorter. The \
-            problem ends when a run is complete.",
+            problem ends when a run is complete. A mirror retries each kind by itself, first after \
+            five seconds.",
     }
     InconsistentDuplicate {
         means: "A known event id arrived again with different content, or a known body arrived \

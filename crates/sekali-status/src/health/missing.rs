@@ -10,6 +10,7 @@ use sekali_model::text::{counted, shell_word, time};
 use super::{
     DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind, WatchedSource,
 };
+use crate::findings::mirror::ReadMirrorProgress;
 use crate::findings::missing::{MissingEvents, ReadMissing};
 use crate::findings::{ProviderJob, ReadFindings};
 use crate::watch::event_types::{Dismissal, ReadDismissed, is_dismissed};
@@ -76,7 +77,13 @@ pub(super) async fn read<'s>(
             lost.missing = Some(read_missing_events(store, &(*source.id).into()).await?);
         }
         if source.has_api_key && !source.reconciles_on_schedule {
-            lost.imported_at = last_success(store, source, ProviderJob::Import).await?;
+            lost.imported_at = match source.mirror() {
+                Some(mirror) => store
+                    .read(ReadMirrorProgress(mirror.source.clone()))
+                    .await?
+                    .complete_since(mirror),
+                None => last_success(store, source, ProviderJob::Import).await?,
+            };
             lost.unfinished_at = last_success(store, source, ProviderJob::Unfinished).await?;
         }
         all.push(lost);
@@ -197,7 +204,7 @@ impl LostEventFacts<'_> {
         let is_scheduled = |job| source.jobs.contains(&job);
         let (how, last_at) = if source.reconciles_on_schedule {
             ("are checked in the provider's log", self.compared_at)
-        } else if is_scheduled(ProviderJob::Import) {
+        } else if is_scheduled(ProviderJob::Import) || source.mirror().is_some() {
             ("are checked by a scheduled import", self.imported_at)
         } else if is_scheduled(ProviderJob::Unfinished) {
             ("are checked only for unfinished rows", self.unfinished_at)

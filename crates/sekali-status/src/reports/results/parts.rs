@@ -246,6 +246,16 @@ fn applied_part(
         _ if event.status_detail == Some(Detail::Forwarded) => {
             Some(ResultPart::new(PartState::Done, "forwarded"))
         }
+        Some(Reason::Mirrored) => {
+            let note = event
+                .error_message
+                .as_ref()
+                .map_or_default(|note| format!("; {note}"));
+            Some(ResultPart::new(
+                PartState::Done,
+                format!("went into the mirror{note}"),
+            ))
+        }
         Some(Reason::Unchanged) if evidence.attempts.is_empty() => {
             Some(ResultPart::new(PartState::NothingToDo, "changed no row"))
         }
