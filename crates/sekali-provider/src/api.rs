@@ -252,14 +252,14 @@ impl ProviderApi {
         self.access.interval.map_or(Duration::ZERO, Into::into)
     }
 
-    /// Reserves the next time at which a request may be sent.
-    fn take_turn(&self) -> Instant {
+    /// Reserves the next time at which a request may be sent. It counts as `turns` requests.
+    fn take_turn(&self, turns: u32) -> Instant {
         let mut next = self
             .next_request_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let send_at = Instant::now().max(*next);
-        *next = send_at + self.interval();
+        *next = send_at + self.interval() * turns;
         send_at
     }
 

@@ -110,7 +110,18 @@ impl EndpointCheck {
             .flat_map(|(_, handler)| handler.types);
         let for_states = self.source.customer_reads.iter();
         let for_states = for_states.flat_map(CustomerReads::event_types).cloned();
-        let mut needed_types = BTreeSet::from_iter(of_effects.chain(of_handlers).chain(for_states));
+        let for_mirror = self
+            .source
+            .mirror
+            .iter()
+            .flat_map(|mirror| mirror.needed_types())
+            .cloned();
+        let mut needed_types = BTreeSet::from_iter(
+            of_effects
+                .chain(of_handlers)
+                .chain(for_states)
+                .chain(for_mirror),
+        );
         needed_types.remove(CUSTOMER_STATE);
 
         let causes = self.find_problems(
@@ -120,8 +131,48 @@ impl EndpointCheck {
         );
         Ok(JobFindings {
             causes: causes.into_iter().map(|cause| (cause, 1)).collect(),
+            risks: self.find_risks(&all, &needed_types),
             ..JobFindings::default()
         })
+    }
+
+    /// Names each type that the endpoint has only for a mirror, although it makes the provider wait.
+    fn find_risks(
+        &self,
+        all: &[Box<RawValue>],
+        needed_types: &BTreeSet<String>,
+    ) -> Vec<(String, String)> {
+        let endpoints = all.iter().map(|json| ResponseItem(json));
+        let own = endpoints.filter(|endpoint| {
+            self.is_own(*endpoint) && endpoint.has_values(&self.described.enabled)
+        });
+        let subscribed = self.subscribed_types(&Vec::from_iter(own));
+
+        let blocking = self
+            .source
+            .mirror
+            .iter()
+            .flat_map(|mirror| &mirror.rules.blocking_types);
+        let risky = blocking.filter(|name| {
+            !needed_types.contains(*name)
+                && subscribed
+                    .iter()
+                    .any(|pattern| matches_pattern(pattern, name))
+        });
+        let describe = |name| {
+            let risk = format!(
+                "its endpoint subscribes to {name}. While Sekali is down, the provider delays that work for the \
+                 whole account, for up to 72 hours"
+            );
+            (
+                risk,
+                format!(
+                    "remove {name} in {}. The mirror gets it from the provider's log",
+                    self.described.place
+                ),
+            )
+        };
+        risky.map(describe).collect()
     }
 
     /// Replaces the findings of the scheduled check, so that `status` stops reporting a repaired

@@ -25,12 +25,14 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::engine::EngineOptions;
 use sekali_model::error::chain;
+use sekali_sources::mirror::MirrorKind;
 use sekali_sources::{Effect, ImportSettings, ReconcileSettings, Source, SourceDefinition};
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::incidents::units::UnitWatch;
 
 use crate::api::ProviderApi;
 use crate::api::state::{FinishRun, LeasedState, RunLease, RunStart, ScheduleRetry};
+use crate::mirror::MirrorReader;
 use crate::reconcile::Reconciler;
 use run::Turn;
 
@@ -58,6 +60,8 @@ mod store;
 mod writers;
 
 pub use file::{FileInput, Line};
+pub(crate) use first::read_first_import;
+pub(crate) use plan::event_for_handlers;
 pub use report::{Count, Difference, DifferenceKind, Progress, Report};
 
 /// Receives the progress of a run, and each difference.
@@ -215,6 +219,61 @@ impl Importer {
         Ok(last.map_or(0, |last| last.requests).max(least))
     }
 
+    /// Returns whether an import has anything to do beyond the source's mirror: tables that effects
+    /// write, or handlers and ledgers whose lost events an object could show.
+    pub fn has_work_beside_mirror(&self) -> bool {
+        !self.source.effects.is_empty() || self.source.forward().is_some()
+    }
+
+    /// Imports the source's mirror, and then what [`Self::run`] imports.
+    pub async fn run_with_mirror(
+        &self,
+        store: &Store,
+        reader: &MirrorReader,
+        options: &ImportOptions,
+        progress: OnProgress<'_>,
+    ) -> Result<Report> {
+        let mirror = reader.mirror();
+        let names = &options.scope.objects;
+        let mut kinds = mirror.kinds.clone();
+        let mut other = options.clone();
+        if !names.is_empty() {
+            let is_named = |kind: &Arc<MirrorKind>| {
+                names
+                    .iter()
+                    .filter_map(|name| mirror.kind_called(name))
+                    .any(|own| own.name == kind.name)
+            };
+            kinds.retain(is_named);
+
+            let wanted = kinds::wanted(&self.source, &options.handler_types);
+            let is_wanted = |name: &str| {
+                kinds::named(&self.source, name)
+                    .is_ok_and(|kind| wanted.iter().any(|own| own.object.name == kind.object.name))
+            };
+            other
+                .scope
+                .objects
+                .retain(|name| is_wanted(name) || mirror.kind_called(name).is_none());
+        }
+        let has_other = if names.is_empty() {
+            self.has_work_beside_mirror()
+        } else {
+            !other.scope.objects.is_empty()
+        };
+        for name in &other.scope.objects {
+            kinds::named(&self.source, name).map_err(run::refusal)?;
+        }
+
+        let of_mirror = reader.import(store, kinds, options, progress).await?;
+        if !has_other || of_mirror.continues {
+            return Ok(of_mirror);
+        }
+        let mut report = self.run(store, Input::All, &other, progress).await?;
+        report.add_mirror(of_mirror);
+        Ok(report)
+    }
+
     /// Runs once, after any other run of its kind.
     /// If the last call with these options did not end, it continues that.
     pub async fn run(
@@ -228,7 +287,7 @@ impl Importer {
         if options.write && self.source.imports_to_handlers {
             // This run may be the first import, although no server has noticed the first webhook
             // yet.
-            self.read_first_import(store).await?;
+            read_first_import(store, &self.source).await?;
         }
         let lease = RunLease::new(job.key(&self.source.id));
         let leased = lease

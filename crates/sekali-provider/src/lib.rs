@@ -6,11 +6,12 @@
 //! | [`import`]    | objects                                               | each one that corrects or records a row  |
 //! | [`fetch`]     | the object of a notice, for the worker that holds it  | what the notice announced                |
 //! | [`customers`] | all that belongs to one customer                      | that customer's state                    |
+//! | [`mirror`]    | the objects of a mirror, whose rows it writes itself  | only what is for handlers                |
 //! | [`endpoint`]  | the webhook's settings                                | nothing                                  |
 //!
 //! [`api`] makes all requests, from descriptions that are data. No provider has code of its own.
-//! Everything that is read enters through admission, so the inbox's unique key and the rules of
-//! order protect it just like a webhook.
+//! Except for a mirror's rows, everything that is read enters through admission. So the inbox's
+//! unique key and the rules of order protect it just like a webhook.
 //!
 //! # Imported objects
 //!
@@ -30,4 +31,5 @@ pub mod customers;
 pub mod endpoint;
 pub mod fetch;
 pub mod import;
+pub mod mirror;
 pub mod reconcile;

@@ -265,7 +265,7 @@ impl Reconciler {
 
         let (report, _) = result?;
         report
-            .filled_events()
+            .filled_events(self.source.mirror.as_deref())
             .record(store, &self.source.id)
             .await?;
         report.log();

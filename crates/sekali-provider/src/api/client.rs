@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_TYPE, DATE};
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::Full;
 use sekali_db::Store;
@@ -59,6 +59,18 @@ pub(crate) type OnWait<'a> = &'a (dyn Fn(ApiWait) + Sync);
 #[derive(Clone, Copy)]
 pub(crate) struct SentAt(pub(crate) Instant);
 
+/// Where providers' errors have their codes.
+const ERROR_CODES: [&str; 2] = ["/error/code", "/errors/0/code"];
+
+/// What a client keeps of its last response.
+pub(crate) struct LastAnswer {
+    pub(crate) sent_at: Instant,
+    /// Its `Date` header, in milliseconds UTC.
+    pub(crate) date_ms: Option<i64>,
+    /// The provider's own code, if it is an error.
+    pub(crate) error_code: Option<String>,
+}
+
 /// The API client of one run.
 pub(crate) struct Client<'r> {
     pub(crate) api: &'r ProviderApi,
@@ -81,6 +93,9 @@ pub(crate) struct Client<'r> {
     pub(crate) is_next_paced: bool,
     /// The status of the last response.
     pub(crate) last_status: Option<StatusCode>,
+    pub(crate) last_answer: Option<LastAnswer>,
+    /// How many turns of the API's interval each request takes.
+    turns: u32,
 }
 
 impl<'r> Client<'r> {
@@ -93,12 +108,35 @@ impl<'r> Client<'r> {
             requests: None,
             is_next_paced: false,
             last_status: None,
+            last_answer: None,
+            turns: 1,
             max_retries: 4,
             deadline: None,
             headers: api.access.headers.clone(),
             tenant_header: api.access.tenant_header.as_deref(),
             tenant: String::new(),
         }
+    }
+
+    /// Creates a client that leaves half of the provider's rate limit to the application.
+    pub(crate) fn for_import(api: &'r ProviderApi, store: &'r Store, on_wait: OnWait<'r>) -> Self {
+        Self {
+            turns: 2,
+            ..Self::new(api, store, on_wait)
+        }
+    }
+
+    /// Sets a header, unless the settings have it. Returns its value.
+    pub(crate) fn default_header(&mut self, name: &str, value: &str) -> String {
+        let own = self
+            .headers
+            .keys()
+            .find(|own| own.eq_ignore_ascii_case(name));
+        let name = own.map_or(name, String::as_str).to_owned();
+        self.headers
+            .entry(name)
+            .or_insert_with(|| value.to_owned())
+            .clone()
     }
 
     /// Sends a request, and returns the provider's final response, whatever its status.
@@ -142,7 +180,16 @@ impl<'r> Client<'r> {
     /// Explains an answer that has no usable JSON.
     pub(crate) fn failure(&self, status: StatusCode) -> Error {
         let permission = &self.api.access.permission;
-        let problem = match status.as_u16() {
+        let number = status.as_u16();
+        let code = self
+            .last_answer
+            .as_ref()
+            .and_then(|answer| answer.error_code.as_ref());
+        let status = format!(
+            "{status}{}",
+            code.map_or_default(|code| format!(" ({code})"))
+        );
+        let problem = match number {
             200..=299 => "did not answer with JSON; check api.url".to_owned(),
             401 | 403 => format!(
                 "answered {status}; api.key is wrong, has expired or lacks a permission. It needs {permission}"
@@ -192,10 +239,12 @@ impl<'r> Client<'r> {
 
         loop {
             self.last_status = None;
+            self.last_answer = None;
             self.wait_for_turn().await?;
             match self.send_once(target, request.clone()).await {
                 Ok(response) => {
                     self.last_status = Some(response.status());
+                    self.last_answer = Some(LastAnswer::of(&response, credential));
                     let is_limited = self.record_pause(&response, BACKOFF.delay(pauses)).await?;
                     if is_limited && pauses < MAX_PAUSES {
                         pauses += 1;
@@ -309,7 +358,7 @@ impl<'r> Client<'r> {
             sleep(pause).await;
         }
         if !std::mem::take(&mut self.is_next_paced) {
-            sleep_until(self.api.take_turn()).await;
+            sleep_until(self.api.take_turn(self.turns)).await;
         }
         Ok(())
     }
@@ -348,6 +397,44 @@ impl<'r> Client<'r> {
                 .await?;
         }
         Ok(is_limited)
+    }
+}
+
+impl LastAnswer {
+    fn of(response: &ApiResponse, credential: &AuthHeader) -> Self {
+        let date = response
+            .headers()
+            .get(DATE)
+            .and_then(|date| date.to_str().ok());
+        let date = date.and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
+
+        // An error is stored and shown, and the provider's text may repeat the key.
+        let is_plain_word = |code: &String| {
+            let key = String::from_utf8_lossy(credential.value.as_bytes());
+            code.len() <= 64
+                && code
+                    .bytes()
+                    .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+                && !key.contains(code)
+        };
+        let error_code = || {
+            let body = ResponseItem::parse(response.body())?;
+            let code = ERROR_CODES.iter().find_map(|at| body.find(at))?;
+            Some(code.text()).filter(is_plain_word)
+        };
+
+        Self {
+            sent_at: response
+                .extensions()
+                .get()
+                .map_or_else(Instant::now, |SentAt(at)| *at),
+            date_ms: date.map(|date| date.timestamp().as_millisecond()),
+            error_code: if response.status().is_success() {
+                None
+            } else {
+                error_code()
+            },
+        }
     }
 }
 

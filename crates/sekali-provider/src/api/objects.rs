@@ -63,14 +63,8 @@ impl<'r> ObjectReader<'r> {
 
     /// Asks for an API version, unless the settings name one.
     pub(crate) fn ask_for_version(&mut self, version: Option<&str>) {
-        if let Some((name, version)) = self.source.objects.version_header.as_ref().zip(version)
-            && !self
-                .client
-                .headers
-                .keys()
-                .any(|header| header.eq_ignore_ascii_case(name))
-        {
-            self.client.headers.insert(name.clone(), version.to_owned());
+        if let Some((name, version)) = self.source.objects.version_header.as_ref().zip(version) {
+            self.client.default_header(name, version);
         }
     }
 

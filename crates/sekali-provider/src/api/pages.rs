@@ -22,6 +22,11 @@ use super::{ProviderApi, host_of};
 /// More than this many in a row means that the list never ends.
 const MAX_EMPTY_PAGES: u32 = 100;
 
+/// A list with more pages is taken to be endless. At Stripe, these have ten million objects.
+const MAX_PAGES: u32 = 100_000;
+/// The same for the items of a list that is read into memory, such as the lines of one invoice.
+const MAX_WHOLE_ITEMS: usize = 10_000;
+
 /// The page that a reader will ask for next.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct PageCursor {
@@ -126,6 +131,11 @@ impl<'r> Pager<'r> {
 
         let listing = &self.listing;
         let api = self.api;
+        if self.count >= MAX_PAGES {
+            return Err(api.error(format!(
+                "has a list with more than {MAX_PAGES} pages, which is Sekali's limit"
+            )));
+        }
         let response = client.call(&request).await?;
         self.is_refused = self.count == 0
             && !client.tenant.is_empty()
@@ -260,6 +270,11 @@ pub(crate) async fn whole_list(
     let mut all = Vec::new();
     while let Some(page) = pages.next(client).await? {
         all.extend(page.items);
+        if all.len() > MAX_WHOLE_ITEMS {
+            return Err(api.error(format!(
+                "has more than {MAX_WHOLE_ITEMS} items for one object, which is Sekali's limit"
+            )));
+        }
     }
     // The pager ends quietly for a tenant that has disconnected, but that list is not empty.
     match client.last_status {

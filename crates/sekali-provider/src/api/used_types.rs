@@ -34,10 +34,8 @@ impl UsedTypes {
 
     /// Returns whether an event of this type would run anything.
     pub(crate) fn is_used(&self, event_type: &str) -> bool {
-        let mut rows = self.source.importing_effects();
-        let writes_row =
-            self.is_subscribed(event_type) && rows.any(|effect| effect.matches(event_type));
-        writes_row || self.is_used_beyond_rows(event_type)
+        self.is_subscribed(event_type) && self.writes_rows(event_type)
+            || self.is_used_beyond_rows(event_type)
     }
 
     /// Returns whether an event of this type would run something that an import leaves out, such as
@@ -47,10 +45,20 @@ impl UsedTypes {
             && (self.source.reads_customer_after(event_type) || self.runs_for_each(event_type))
     }
 
-    /// Returns whether an event of this type only causes a read and writes rows.
+    /// Returns whether an event of this type only writes rows or causes a read.
     /// It then does no harm that another endpoint has handled the event too.
-    pub(crate) fn only_causes_read(&self, event_type: &str) -> bool {
-        self.source.reads_customer_after(event_type) && !self.runs_for_each(event_type)
+    pub(crate) fn is_harmless_twice(&self, event_type: &str) -> bool {
+        (self.source.reads_customer_after(event_type) || self.writes_rows(event_type))
+            && !self.runs_for_each(event_type)
+    }
+
+    fn writes_rows(&self, event_type: &str) -> bool {
+        let mirror = self.source.mirror.as_ref();
+        mirror.is_some_and(|mirror| mirror.takes(event_type))
+            || self
+                .source
+                .importing_effects()
+                .any(|effect| effect.matches(event_type))
     }
 
     fn runs_for_each(&self, event_type: &str) -> bool {

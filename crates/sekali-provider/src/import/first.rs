@@ -18,6 +18,7 @@ use sekali_engine::store::{
     ReleaseCustomers, ScheduleFirstImport,
 };
 use sekali_model::backoff::Backoff;
+use sekali_sources::Source;
 use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::watch::event_types::{ReadDismissed, open_causes};
 
@@ -69,6 +70,18 @@ impl Run<'_> {
     }
 }
 
+/// Reads how far the first import has come, and makes it due if the source has received a
+/// webhook.
+pub(crate) async fn read_first_import(store: &Store, source: &Source) -> Result<FirstImport> {
+    let id = &source.id;
+    let first_import = store.read(ReadFirstImport(id.clone())).await?;
+    if first_import != FirstImport::AwaitsWebhook || !store.read(HasWebhook(id.clone())).await? {
+        return Ok(first_import);
+    }
+    store.write(ScheduleFirstImport(id.clone())).await?;
+    store.read(ReadFirstImport(id.clone())).await
+}
+
 impl Importer {
     /// Runs the source's first import, and returns when none of its messages is held any more.
     pub async fn run_first_import(&self, store: &Store) {
@@ -93,7 +106,7 @@ impl Importer {
         let mut runs = 0;
         loop {
             let began = Instant::now();
-            let pause = match self.read_first_import(store).await {
+            let pause = match read_first_import(store, &self.source).await {
                 Ok(FirstImport::Complete) => return,
                 Ok(FirstImport::AwaitsWebhook) => POLL.max(began.elapsed() * PAUSE_PER_LOOK),
                 Ok(FirstImport::DueSince(_)) => {
@@ -117,19 +130,6 @@ impl Importer {
         }
     }
 
-    /// Reads how far the first import has come, and makes it due if the source has received a
-    /// webhook.
-    pub(super) async fn read_first_import(&self, store: &Store) -> Result<FirstImport> {
-        let id = &self.source.id;
-        let first_import = store.read(ReadFirstImport(id.clone())).await?;
-        if first_import != FirstImport::AwaitsWebhook || !store.read(HasWebhook(id.clone())).await?
-        {
-            return Ok(first_import);
-        }
-        store.write(ScheduleFirstImport(id.clone())).await?;
-        store.read(ReadFirstImport(id.clone())).await
-    }
-
     /// Runs the import, unless another one is running or has just completed.
     /// Returns whether it ran.
     async fn try_first_import(&self, store: &Store, retry: &mut ScheduleRetry) -> Result<bool> {
@@ -138,7 +138,7 @@ impl Importer {
         let RunStart::Leased(leased) = lease.take(store, self.host(), Duration::ZERO).await? else {
             return Ok(false);
         };
-        if self.read_first_import(store).await? == FirstImport::Complete {
+        if read_first_import(store, &self.source).await? == FirstImport::Complete {
             store
                 .write(FinishRun::manual(lease, leased.manual_checkpoint))
                 .await?;
@@ -169,8 +169,10 @@ impl Importer {
         let has_open_rows =
             job == ProviderJob::Unfinished || self.source.objects.own_events.is_some();
         let mut findings = report.findings(has_open_rows);
-        let may_be_first =
-            self.source.imports_to_handlers && job == ProviderJob::Import && options.write;
+        let may_be_first = self.source.imports_to_handlers
+            && self.source.mirror.is_none()
+            && job == ProviderJob::Import
+            && options.write;
         if !may_be_first || findings.failure.is_some() {
             return Ok(findings);
         }

@@ -142,6 +142,31 @@ fn skipping(tables: BTreeSet<String>) -> Option<String> {
     .to_context()
 }
 
+/// Returns the event that takes an object to the `latest` handlers, and writes no row.
+/// Its type is the first of `types` that goes to an application.
+pub(crate) fn event_for_handlers(
+    read: &FetchedObject,
+    types: &[String],
+    api_version: Option<&str>,
+) -> Option<NewEvent> {
+    let source = &read.kind.source;
+    let event_type = types
+        .iter()
+        .find(|own| source.effects_for(own).any(Effect::is_for_app))?;
+    let event = read
+        .event(&read.as_import(event_type), read.at_ns, api_version)
+        .ok()?;
+    Some(only_for_handlers(event, &source.effects))
+}
+
+fn only_for_handlers(event: NewEvent, effects: &[Effect]) -> NewEvent {
+    NewEvent {
+        allowed_effects: AllowedEffects::RowsAndLatest,
+        context: skipping(tables_of(effects)),
+        ..event
+    }
+}
+
 impl Planner {
     /// Plans objects on a thread that may block.
     /// No plan depends on a row, so this can run while earlier objects are written.
@@ -183,11 +208,7 @@ impl Planner {
             .find(has_handler)
             .map(|own| self.event(read, own, 0))
             .transpose()?
-            .map(|event| NewEvent {
-                allowed_effects: AllowedEffects::RowsAndLatest,
-                context: skipping(tables_of(&source.effects)),
-                ..event
-            });
+            .map(|event| only_for_handlers(event, &source.effects));
         Ok(Some(Planned {
             read: read.clone(),
             ordinal: 0,

@@ -119,7 +119,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    pub(super) fn new(kind: DifferenceKind, object: &str, id: &str) -> Self {
+    pub(crate) fn new(kind: DifferenceKind, object: &str, id: &str) -> Self {
         Self {
             kind,
             object: object.to_owned(),
@@ -135,7 +135,7 @@ impl Difference {
         Self::new(kind, &read.kind.object.name, &read.id)
     }
 
-    pub(super) fn because(self, problem: impl Into<String>) -> Self {
+    pub(crate) fn because(self, problem: impl Into<String>) -> Self {
         Self {
             problem: Some(problem.into()),
             ..self
@@ -227,6 +227,40 @@ pub struct Report {
 }
 
 impl Report {
+    pub(crate) fn new(source: &str, began_at: i64) -> Self {
+        Self {
+            source: source.to_owned(),
+            began_at,
+            ..Self::default()
+        }
+    }
+
+    /// Notes that the run has reached a limit, so that the next one continues it.
+    pub(crate) fn stop_at_limit(&mut self) {
+        self.continues = true;
+        self.incomplete = Some(
+            "the run has reached its limit of pages or time; repeat the command to continue"
+                .to_owned(),
+        );
+    }
+
+    /// Adds the report of the source's mirror, whose tables are none of this report's.
+    pub(super) fn add_mirror(&mut self, mirror: Self) {
+        for (kind, count) in mirror.objects {
+            let own = self.objects.entry(kind).or_default();
+            *own = count.max(*own);
+        }
+        for (place, counts) in mirror.counts {
+            self.counts.entry(place).or_default().extend(counts);
+        }
+        self.skipped.extend(mirror.skipped);
+        self.compared += mirror.compared;
+        self.for_handlers += mirror.for_handlers;
+        self.requests += mirror.requests;
+        self.was_continued |= mirror.was_continued;
+        self.incomplete = self.incomplete.take().or(mirror.incomplete);
+    }
+
     /// Lists the counts, each with its place and kind.
     pub fn all_counts(&self) -> impl Iterator<Item = (&str, DifferenceKind, &Count)> {
         self.counts.iter().flat_map(|(place, counts)| {
@@ -260,7 +294,7 @@ impl Report {
         })
     }
 
-    pub(super) fn count(&mut self, difference: &Difference) {
+    pub(crate) fn count(&mut self, difference: &Difference) {
         let count = self
             .counts
             .entry(difference.place().to_owned())
@@ -302,7 +336,7 @@ impl Report {
         }
     }
 
-    pub(super) fn skip(&mut self, place: &str, why: &str) {
+    pub(crate) fn skip(&mut self, place: &str, why: &str) {
         *self.skipped.entry(format!("{place}: {why}")).or_default() += 1;
     }
 
@@ -343,7 +377,7 @@ impl Report {
         findings
     }
 
-    pub(super) fn log(&self) {
+    pub(crate) fn log(&self) {
         tracing::info!(
             target: "sekali::import",
             event = "import.finished",

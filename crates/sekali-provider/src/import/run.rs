@@ -33,8 +33,6 @@ use crate::api::used_types::UsedTypes;
 use crate::reconcile::store::FindOldest;
 use crate::reconcile::{self, tenants};
 
-const DEFAULT_LAG: Duration = Duration::from_secs(5);
-
 /// The right to run.
 pub(super) struct Turn {
     pub(super) lease: RunLease,
@@ -140,10 +138,8 @@ pub(super) async fn run(
     }
 
     let report = Report {
-        source: source.id.to_string(),
-        began_at: turn.now_ms,
         left_out: left_out.map(|effect| effect.name().to_owned()).collect(),
-        ..Report::default()
+        ..Report::new(&source.id, turn.now_ms)
     };
     let records_right_rows = !turn.is_scheduled && !matches!(input, Input::File(_));
     let mut run = Run {
@@ -207,7 +203,7 @@ impl Importer {
 
     /// Returns how far the provider's answers may be behind.
     pub(super) fn lag(&self) -> Duration {
-        self.source.objects.lag.map_or(DEFAULT_LAG, Into::into)
+        self.source.objects.lag()
     }
 
     /// Returns how long a run waits for a webhook that may be on its way.
@@ -249,12 +245,7 @@ impl<'r> Run<'r> {
 
         while let Some(step) = self.next_step(&steps) {
             if self.is_at_limit() {
-                self.state.report.continues = true;
-                self.state.report.incomplete = Some(
-                    "the run has reached its limit of pages or time; repeat the command to \
-                     continue"
-                        .to_owned(),
-                );
+                self.state.report.stop_at_limit();
                 return Ok(());
             }
             match step {
@@ -339,7 +330,7 @@ impl<'r> Run<'r> {
 
         // Without rows, a run can still find lost events.
         // A schedule may also be set up before the first effect.
-        if kinds.is_empty() {
+        if kinds.is_empty() && self.source.mirror.is_none() {
             let problem = kinds::nothing_to_import(self.source);
             let reads_log = self.importer.reconciler.is_some() && self.leaves_something_out();
             if without_rows.is_empty() && !reads_log && !self.turn.is_scheduled {
@@ -429,7 +420,7 @@ impl<'r> Run<'r> {
             .api
             .as_ref()
             .ok_or_else(|| refusal("the source needs api.key"))?;
-        let mut client = Client::new(api, self.store, self.on_wait);
+        let mut client = Client::for_import(api, self.store, self.on_wait);
         client.requests = Some(self.requests);
         let mut reader =
             ObjectReader::new(client, self.source, self.store, self.importer.lag()).await?;

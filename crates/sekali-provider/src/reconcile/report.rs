@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use sekali_model::reason::Status;
+use sekali_sources::mirror::Mirror;
 use sekali_status::incidents::fills::FilledEvents;
 use serde::Serialize;
 
@@ -196,10 +197,16 @@ impl Report {
     }
 
     /// Returns the events that were taken from the log. One that was resent has come as a webhook.
-    pub(super) fn filled_events(&self) -> FilledEvents {
+    /// A mirror's endpoint is meant to lack some types, so their events show no fault.
+    pub(super) fn filled_events(&self, mirror: Option<&Mirror>) -> FilledEvents {
+        let unsubscribed = mirror.map_or_default(|mirror| &mirror.rules.blocking_types[..]);
         let mut filled = FilledEvents::default();
         for event in &self.missing {
-            if event.recovery == Some(Recovery::Reconciled) {
+            let is_expected = event
+                .event_type
+                .as_ref()
+                .is_some_and(|name| unsubscribed.contains(name));
+            if event.recovery == Some(Recovery::Reconciled) && !is_expected {
                 filled.add(event.listed_at);
             }
         }

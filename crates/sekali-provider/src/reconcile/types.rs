@@ -2,8 +2,8 @@
 //!
 //! A log has the events of the whole account. A shop may move to Sekali one type at a time, while
 //! its old endpoint handles the rest. So an event is only known to be lost if `reconcile.types`
-//! names its type, or if a webhook of that type had arrived by then. An event that only makes
-//! Sekali read its customer is filled in any case.
+//! names its type, or if a webhook of that type had arrived by then. An event that only writes
+//! rows, or makes Sekali read its customer, is filled in any case.
 //!
 //! Example: Sekali gets `customer.*` from Monday on, and `invoice.paid` from Wednesday on.
 //!
@@ -61,7 +61,8 @@ impl EndpointTypes {
         let mut named = settings.types.clone();
         // A log of deliveries has only this endpoint's.
         // And a source that only stores its events can apply none twice.
-        let runs_something = !source.effects.is_empty() || source.forward().is_some();
+        let runs_something =
+            !source.effects.is_empty() || source.forward().is_some() || source.mirror.is_some();
         if reconciler.api.log.kind == LogKind::Events && runs_something {
             named.retain(|pattern| pattern != "*" && pattern != "*.*");
         }
@@ -113,7 +114,7 @@ impl EndpointTypes {
         // That does not clear what was in doubt before it came.
         let was_in_doubt = self.earlier.shared_until.get(event_type) >= Some(&at_ms);
         let may_be_filled =
-            matches_any(&self.named, event_type) || self.used.only_causes_read(event_type);
+            matches_any(&self.named, event_type) || self.used.is_harmless_twice(event_type);
         (!had_arrived || was_in_doubt) && !may_be_filled
     }
 

@@ -1,0 +1,82 @@
+//! Keeps a [mirror](sekali_sources::mirror) right with the provider's API. Webhooks write it too,
+//! but they can be lost, can lack parts of their objects, and never show what exists already.
+//!
+//! | module     | job                                                                      |
+//! | ---------- | ------------------------------------------------------------------------ |
+//! | `upkeep`   | decides which kinds to import: new ones, emptied ones, and all each day  |
+//! | `import`   | imports kinds one by one, and records how far each has come              |
+//! | `lists`    | writes the objects of one kind's lists                                   |
+//! | `unlisted` | finds out what has become of the objects that those lists did not have   |
+//! | `due`      | reads the single objects for which events have asked                     |
+//! | `requests` | asks the API, and dates its answers                                      |
+//!
+//! A read goes through the same order as an event. So any step can be killed or repeated, and can
+//! run beside webhooks and other nodes. The lease of an import only saves requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::Error;
+use sekali_engine::store::mirror::{MirrorWrite, MirrorWriter};
+use sekali_model::error::chain;
+use sekali_sources::mirror::{Mirror, Observation};
+use sekali_sources::{Source, SourceDefinition};
+
+use crate::api::ProviderApi;
+
+mod due;
+mod import;
+mod lists;
+mod requests;
+mod unlisted;
+mod upkeep;
+
+/// Reads the objects of one source's mirror.
+pub struct MirrorReader {
+    source: Arc<Source>,
+    mirror: Arc<Mirror>,
+    writer: MirrorWriter,
+    api: ProviderApi,
+    /// The time between two imports of a kind.
+    every: Duration,
+    /// The connected accounts that the settings name.
+    named_accounts: Vec<String>,
+}
+
+impl MirrorReader {
+    /// Creates the reader, or returns `None` if the source has no mirror.
+    pub fn new(source: Arc<Source>, config: &SourceDefinition, api: ProviderApi) -> Option<Self> {
+        let mirror = source.mirror.clone()?;
+        Some(Self {
+            writer: MirrorWriter::new(mirror.clone()),
+            every: config.mirror_every(),
+            named_accounts: config
+                .reconcile
+                .as_ref()
+                .map_or_default(|settings| settings.tenants.clone()),
+            mirror,
+            source,
+            api,
+        })
+    }
+
+    /// Returns the mirror.
+    pub fn mirror(&self) -> &Arc<Mirror> {
+        &self.mirror
+    }
+
+    fn log_failure(&self, error: &Error) {
+        tracing::warn!(
+            target: "sekali::import",
+            event = "import.failed",
+            source = &*self.source.id,
+            error = chain(error),
+            "could not read the provider's objects for the mirror"
+        );
+    }
+}
+
+/// Converts observations to writes that tell no handler.
+fn only_rows(observations: Vec<Observation>) -> Vec<MirrorWrite> {
+    observations.into_iter().map(MirrorWrite::from).collect()
+}
