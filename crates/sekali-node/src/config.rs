@@ -288,6 +288,7 @@ impl Config {
         config.check()?;
         for source in &mut config.source {
             source.edition = config.edition;
+            source.schedule_for_mirror();
         }
         config.add_forms_of_private_paths();
         Ok(config)

@@ -23,6 +23,7 @@ use crate::telemetry;
 
 mod config_file;
 mod history;
+mod mirror;
 mod order;
 mod prune;
 mod reload;
@@ -30,6 +31,7 @@ mod serving;
 mod setup;
 mod upgrade;
 
+pub use mirror::prepare_mirrors;
 pub use prune::prune_all;
 pub use reload::Reload;
 use reload::Reloader;

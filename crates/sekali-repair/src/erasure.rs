@@ -21,6 +21,7 @@ use serde::Serialize;
 mod customer;
 mod kept;
 mod linked;
+mod mirror;
 mod notes;
 mod origins;
 mod plan;
@@ -30,6 +31,7 @@ mod words;
 
 pub use customer::{CountForgotten, CountUnreadable, HasTenants, other_events, select_customer};
 pub use linked::linked_events;
+pub use mirror::find_in_mirror;
 pub use plan::{ErasurePlan, ErasureSelection, EventToErase, FindEntities, plan};
 pub use search::{FoundEntity, TextMatches, search};
 pub use sekali_status::matching::{MatchMode, SearchHits};
@@ -54,6 +56,8 @@ pub struct ErasureResult {
     pub entities: usize,
     /// The events whose content is gone.
     pub events: usize,
+    /// The objects whose rows were deleted from a mirror.
+    pub mirror_objects: u64,
     /// The kept requests that were deleted.
     pub kept_requests: usize,
     /// The numbers of the events that were left, because they are unfinished or arrived meanwhile.
@@ -94,7 +98,10 @@ pub async fn erase(
 
     // Deliveries that arrived before the marks were stored are not in the first plan.
     let plan = plan(store, sources, selection).await?;
-    let mut erased = ErasureResult::default();
+    let mut erased = ErasureResult {
+        mirror_objects: mirror::erase(store, sources, &plan.entities).await?,
+        ..ErasureResult::default()
+    };
     let (events, skipped): (Vec<_>, Vec<_>) = plan
         .events
         .iter()

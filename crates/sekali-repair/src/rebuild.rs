@@ -180,10 +180,15 @@ impl Rebuild {
             .get(&table_identity(table))
             .filter(|written| scope == RebuildScope::Order || written.rows().next().is_some());
         let written = written.ok_or_else(|| {
-            Error::config(
-                "table",
-                format!("no upsert or delete effect writes to {table}"),
-            )
+            let mut mirrors = sources.iter().flat_map(|source| &source.mirror);
+            let problem = match mirrors.find(|mirror| mirror.has_table(table)) {
+                Some(mirror) => format!(
+                    "{table} is a mirror's, so `sekali import {} --yes` repairs it",
+                    mirror.source
+                ),
+                None => format!("no upsert or delete effect writes to {table}"),
+            };
+            Error::config("table", problem)
         })?;
 
         let state_columns: Vec<String> = effects

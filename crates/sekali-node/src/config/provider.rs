@@ -14,6 +14,7 @@ use sekali_provider::customers::CustomerFetcher;
 use sekali_provider::endpoint::EndpointCheck;
 use sekali_provider::fetch::NoticeFetcher;
 use sekali_provider::import::Importer;
+use sekali_provider::mirror::MirrorReader;
 use sekali_provider::reconcile::Reconciler;
 use sekali_sources::{Source, SourceDefinition, Sources};
 use sekali_status::findings::ProviderJob;
@@ -137,6 +138,18 @@ impl ProviderSource<'_> {
         Ok(CustomerFetcher::new(self.source.clone(), self.api()?))
     }
 
+    /// Builds the reader of the mirror's objects, if the source has `mirror`.
+    pub fn mirror_reader(&self) -> Result<Option<MirrorReader>> {
+        if self.source.mirror.is_none() {
+            return Ok(None);
+        }
+        Ok(MirrorReader::new(
+            self.source.clone(),
+            self.settings,
+            self.api()?,
+        ))
+    }
+
     /// Returns when Sekali took over the source, if the settings say so.
     pub fn start(&self) -> Option<jiff::Timestamp> {
         self.settings.reconcile.as_ref()?.start
@@ -220,14 +233,16 @@ impl ProviderSource<'_> {
                 ProviderJob::Endpoint => self
                     .endpoint_check()?
                     .map(|check| ProviderSchedule::Endpoint(check.into(), every)),
-                _ => Some(ProviderSchedule::Import(
-                    self.importer(true)?.into(),
-                    job,
-                    every,
-                )),
+                _ => {
+                    let importer = self.importer(true)?;
+                    let has_work =
+                        self.source.mirror.is_none() || importer.has_work_beside_mirror();
+                    has_work.then(|| ProviderSchedule::Import(importer.into(), job, every))
+                }
             });
         }
-        if self.source.imports_to_handlers {
+        // The reader of a mirror runs the first import itself.
+        if self.source.imports_to_handlers && self.source.mirror.is_none() {
             schedules.push(ProviderSchedule::FirstImport(self.importer(true)?.into()));
         }
         Ok(schedules)

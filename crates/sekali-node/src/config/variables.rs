@@ -131,10 +131,12 @@ impl Config {
             .filter_map(|source| self.environment_of(source).err())
     }
 
-    /// Makes every source handle the events of all environments.
+    /// Makes every source handle the events of all environments. That leaves out its mirror, which
+    /// has only one.
     pub fn ignore_environments(&mut self) {
         for source in &mut self.source {
             source.environment = Some(EnvironmentSetting::Any);
+            source.mirror = None;
         }
     }
 

@@ -18,6 +18,7 @@ use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
 use sekali_provider::customers::CustomerFetcher;
+use sekali_provider::mirror::MirrorReader;
 use sekali_sources::forward::Forwarder;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SecretsQuery, Sources};
@@ -137,8 +138,10 @@ impl RunningServices {
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
         let mut schedules = Vec::new();
+        let mut mirrors = Vec::new();
         if process.role.applies() {
             for provider in config.providers(&sources) {
+                mirrors.extend(provider.mirror_reader()?.map(Arc::new));
                 schedules.extend(provider.schedules()?);
             }
         }
@@ -152,6 +155,7 @@ impl RunningServices {
             warnings.extend(oversized.filter(|warning| !config.check.accepts(warning)));
         }
 
+        super::mirror::prepare_to_serve(&process.store, &sources).await?;
         if process.workers(config) > 0 {
             super::order::restore(&process.store, &sources).await;
         }
@@ -205,18 +209,7 @@ impl RunningServices {
         let mut background_tasks =
             spawn_background_tasks(process, config, &engine, &destinations, health, schedules);
         if process.role.applies() {
-            background_tasks.extend(readers.iter().map(|reader| {
-                let state = (
-                    reader.clone(),
-                    process.store.clone(),
-                    engine.reader_signals(),
-                );
-                let run = |(reader, store, signals)| CustomerFetcher::run(reader, store, signals);
-                process
-                    .store
-                    .supervisor()
-                    .spawn("reading customers", state, run)
-            }));
+            background_tasks.extend(spawn_readers(&process.store, &engine, &readers, mirrors));
         }
 
         let refresh = http::refresh::routes(&engine, &readers, &destinations);
@@ -392,6 +385,31 @@ fn spawn_background_tasks(
             |(schedule, store)| schedule.run(store),
         )
     }));
+    tasks
+}
+
+/// Starts the tasks that read customers and the objects of mirrors.
+fn spawn_readers(
+    store: &Store,
+    engine: &Engine,
+    customers: &[Arc<CustomerFetcher>],
+    mirrors: Vec<Arc<MirrorReader>>,
+) -> Vec<JoinHandle<()>> {
+    let supervisor = store.supervisor();
+    let mut tasks = Vec::new();
+    for reader in customers {
+        let state = (reader.clone(), store.clone(), engine.reader_signals());
+        let run = |(reader, store, signals)| CustomerFetcher::run(reader, store, signals);
+        tasks.push(supervisor.spawn("reading customers", state, run));
+    }
+    for reader in mirrors {
+        let state = (reader.clone(), store.clone(), engine.reader_signals());
+        let run = |(reader, store, signals)| MirrorReader::run_reads(reader, store, signals);
+        tasks.push(supervisor.spawn("completing a mirror's rows", state, run));
+
+        let run = |(reader, store)| MirrorReader::run_upkeep(reader, store);
+        tasks.push(supervisor.spawn("importing", (reader, store.clone()), run));
+    }
     tasks
 }
 

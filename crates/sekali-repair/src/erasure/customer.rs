@@ -16,6 +16,7 @@ pub(in crate::erasure::customer) use sekali_status::customers::bodies::{
 use sekali_status::customers::customers_of;
 
 use super::SCAN_TIMEOUT;
+use super::mirror::{self, Wanted};
 use super::plan::{ErasurePlan, ErasureSelection, EventToErase, entity_of, plan};
 
 const STEP: &str = "find a customer's events";
@@ -52,6 +53,17 @@ pub async fn select_customer(
         words: BTreeSet::from([customer.id.clone()]),
         ..ErasureSelection::default()
     };
+
+    let CustomerKey { source, scope, id } = customer;
+    let in_mirror = mirror::find(
+        store,
+        sources,
+        source,
+        scope,
+        Wanted::OfCustomer(id.clone()),
+    )
+    .await?;
+    selection.entities.extend(in_mirror);
 
     // An event whose variant names the customer is erased too, unless the event itself is another
     // customer's.

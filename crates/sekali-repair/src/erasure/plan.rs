@@ -15,6 +15,7 @@ pub(in crate::erasure::plan) use sekali_status::matching::{MatchMode, SearchHits
 
 use super::SCAN_TIMEOUT;
 use super::kept::find_kept;
+use super::mirror::{self, Wanted};
 
 const STEP: &str = "find what to erase";
 
@@ -260,6 +261,10 @@ pub async fn plan(
     selection: &ErasureSelection,
 ) -> Result<ErasurePlan> {
     let mut plan = store.read(ReadPlan(selection.clone())).await?;
+    if let Some((source, scope)) = &selection.tenant {
+        plan.entities
+            .extend(mirror::find(store, sources, source, scope, Wanted::All).await?);
+    }
     let kept = find_kept(store, sources, selection, &plan.entities).await?;
     plan.kept_requests = kept.to_delete;
     plan.shared_requests = kept.shared;

@@ -1,4 +1,4 @@
-//! Searches everything that Sekali has stored about events for a text.
+//! Searches everything that Sekali has stored about events, and the mirrors, for a text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::payloads::StoredBody;
-use sekali_model::event::EntityKey;
-use sekali_sources::hide_body_secret;
+use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_sources::{Sources, hide_body_secret};
 use sekali_status::matching::SearchHits;
 
 use super::SCAN_TIMEOUT;
@@ -102,6 +102,8 @@ pub struct TextMatches {
     pub other_events: BTreeMap<i64, SearchHits>,
     /// The numbers of all events that hold the whole text.
     pub events: Vec<i64>,
+    /// The customers who have an object in a mirror that holds the whole text.
+    pub mirror_customers: BTreeSet<CustomerKey>,
     /// The kept requests, by number.
     pub kept_requests: BTreeMap<i64, SearchHits>,
     /// The events with a damaged body, which was not searched.
@@ -112,7 +114,7 @@ pub struct TextMatches {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct FoundEntity {
-    /// How many of its events hold it. That is 0 if only the entity's id does.
+    /// How many of its events hold it. That is 0 if only its id or its row in a mirror does.
     pub events: usize,
     /// The hits in its id and its events.
     pub hits: SearchHits,
@@ -149,6 +151,7 @@ impl TextQuery {
 /// No hit shows the value of one of the `secret_fields`, or of a preset's secret fields.
 pub async fn search(
     store: &Store,
+    sources: &Sources,
     text: &str,
     secret_fields: Vec<String>,
     progress: impl Fn(usize),
@@ -188,6 +191,16 @@ pub async fn search(
         })
         .await?;
     found.damaged = damaged;
+
+    let mut on_page = |len| {
+        rows += len;
+        progress(rows);
+    };
+    let in_mirrors = super::mirror::search(store, sources, text, &mut on_page).await?;
+    for (entity, hits) in in_mirrors.entities {
+        found.entities.entry(entity).or_default().hits.merge(hits);
+    }
+    found.mirror_customers = in_mirrors.customers;
 
     let kept = store.read(ReadKept).await?;
     found.kept_requests = kept

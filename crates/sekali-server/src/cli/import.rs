@@ -122,9 +122,20 @@ impl ImportArgs {
         let warnings = units.warnings(&store).await?;
 
         let printer = print::Printer::new(&self);
-        let report = importer
-            .run(&store, input, &options, &|progress| printer.show(progress))
-            .await?;
+        let show = |progress| printer.show(progress);
+        let reader = if let Input::All = input {
+            provider.mirror_reader()?
+        } else {
+            None
+        };
+        let report = match reader {
+            Some(reader) => {
+                importer
+                    .run_with_mirror(&store, &reader, &options, &show)
+                    .await?
+            }
+            None => importer.run(&store, input, &options, &show).await?,
+        };
         printer.finish(&report, provider.source, &options.scope, &warnings)?;
         if self.yes && self.file.is_none() {
             provider.recheck_endpoint(&store).await;

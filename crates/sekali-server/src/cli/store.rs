@@ -5,6 +5,7 @@ use sekali_db::{OtherTables, StoreSettings};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::prune::Cursor;
+use sekali_sources::SourceDefinition;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
@@ -37,6 +38,10 @@ impl MigrateArgs {
         };
 
         let store = run::migrate_store_with(&config, settings).await?;
+        if config.source.iter().any(SourceDefinition::has_mirror) {
+            let prepared = run::prepare_mirrors(&store, &config.sources_without_secrets()?).await;
+            prepared.map_err(|error| config.placed(error))?;
+        }
         for warning in store
             .warnings()
             .iter()

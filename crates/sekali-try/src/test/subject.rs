@@ -217,6 +217,7 @@ impl TestSubject {
         let mut source = config.source_or_only(Some(&self.source.id))?.clone();
         "sekali-test".clone_into(&mut source.id);
         source.fetch_customers = None;
+        source.mirror = None;
         source.effect = source
             .effect
             .iter()

@@ -1,15 +1,19 @@
 //! Checks a source's use of its provider's API (fetch, import and reconcile) against the database,
 //! and estimates the number of requests a month. The provider is not called.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
 use sekali_db::Store;
+use sekali_engine::store::mirror::FindTables;
 use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
 use sekali_node::config::{ProviderSchedule, ProviderSource};
+use sekali_sources::mirror::Mirror;
 use sekali_sources::objects::{FetchRules, ObjectApi};
 use sekali_status::findings::ProviderJob;
+use sekali_status::findings::mirror::ReadMirrorProgress;
 use sekali_status::handlers::registrations;
 
 use super::CheckReport;
@@ -31,6 +35,10 @@ pub(super) async fn check(
     } = provider;
     if settings.fetches() {
         check_handlers(provider, store, report).await?;
+    }
+
+    if let Some(mirror) = &source.mirror {
+        check_mirror(mirror, settings.mirror_every(), store, report).await?;
     }
 
     for schedule in provider.schedules()? {
@@ -62,13 +70,48 @@ pub(super) async fn check(
             ProviderSchedule::FirstImport(_) | ProviderSchedule::Endpoint(..) => continue,
         };
 
-        let monthly = requests * MONTH.as_secs() / every.as_secs().max(1);
-        report.line(&format!(
-            "source {}: with {} for each run, {what} takes {monthly} requests a month",
-            source.id,
-            counted(requests, "request")
-        ));
+        report.line(&describe_cost(&source.id, what, requests, every));
     }
+    Ok(())
+}
+
+fn describe_cost(source: &str, what: &str, requests: u64, every: Duration) -> String {
+    let monthly = requests * MONTH.as_secs() / every.as_secs().max(1);
+    let each = counted(requests, "request");
+    format!("source {source}: with {each} for each run, {what} takes {monthly} requests a month")
+}
+
+/// Fails if a table of the application is in a mirror's way.
+async fn check_mirror(
+    mirror: &Arc<Mirror>,
+    every: Duration,
+    store: &Store,
+    report: &mut CheckReport,
+) -> anyhow::Result<()> {
+    if let Ok(tables) = store.read(FindTables(mirror.clone())).await {
+        tables.refuse_other_owners(mirror)?;
+    }
+
+    let progress = store
+        .read(ReadMirrorProgress(mirror.source.clone()))
+        .await
+        .unwrap_or_default();
+    let requests = mirror
+        .kinds
+        .iter()
+        .filter(|kind| kind.is_listed)
+        .map(|kind| {
+            let least = kind.description.list.len() as u64;
+            progress
+                .complete(kind)
+                .map_or(least, |last| last.requests.max(least))
+        });
+    report.line(&describe_cost(
+        &mirror.source,
+        "the import of its mirror",
+        requests.sum(),
+        every,
+    ));
     Ok(())
 }
 

@@ -37,6 +37,9 @@ async fn ask(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<Vec
         )));
     }
 
+    let risks = found.risks.iter();
+    findings.extend(risks.map(|(risk, remedy)| warned(format!("source {id}: {risk}"), remedy)));
+
     // Ignore a failure to record the result, so that a read-only database role still gets its
     // findings.
     let _ = check.record(store, found).await;

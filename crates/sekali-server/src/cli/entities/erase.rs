@@ -93,19 +93,19 @@ impl EraseEntityArgs {
 
         // Select what to erase. Events with damaged bodies cannot be searched, so they are reported
         // unless the plan includes them.
-        let found = match &self.matching {
-            Some(text) => search(&config, &store, text).await?,
-            None => TextMatches::default(),
-        };
         let customer = self.customer(&store).await?;
         let sources = match &customer {
             Some(_) => config.sources_without_secrets()?,
             None => sources_if_valid(&config)?,
         };
+        let found = match &self.matching {
+            Some(text) => search(&config, &sources, &store, text).await?,
+            None => TextMatches::default(),
+        };
         let (selection, mut damaged) = match &customer {
             Some(customer) => select_customer(&sources, &store, customer).await?,
             None => (
-                self.select(&store, &found).await?,
+                self.select(&store, &sources, &found).await?,
                 Vec::from_iter(found.damaged.clone()),
             ),
         };
@@ -265,7 +265,12 @@ impl EraseEntityArgs {
         Ok(())
     }
 
-    async fn select(&self, store: &Store, found: &TextMatches) -> anyhow::Result<ErasureSelection> {
+    async fn select(
+        &self,
+        store: &Store,
+        sources: &Sources,
+        found: &TextMatches,
+    ) -> anyhow::Result<ErasureSelection> {
         let source = self.source.clone().unwrap_or_default();
         if let Some(text) = &self.matching {
             let matching = if self.partial {
@@ -279,13 +284,15 @@ impl EraseEntityArgs {
             return Ok(ErasureSelection::of_tenant(source, tenant.clone()));
         }
 
-        let mut entities = store
-            .read(FindEntities {
-                source: source.clone(),
-                scope: self.scope.clone().unwrap_or_default(),
-                ids: self.ids.clone(),
-            })
-            .await?;
+        let scope = self.scope.clone().unwrap_or_default();
+        let mut entities =
+            erasure::find_in_mirror(store, sources, &source, &scope, &self.ids).await?;
+        let find = FindEntities {
+            source: source.clone(),
+            scope,
+            ids: self.ids.clone(),
+        };
+        entities.extend(store.read(find).await?);
         entities.retain(|entity| {
             self.entity_type
                 .as_ref()
@@ -377,6 +384,12 @@ impl EraseEntityArgs {
             ));
         }
 
+        if !self.json && erased.mirror_objects > 0 {
+            output::line(&format!(
+                "deleted {} from the mirror",
+                counted(erased.mirror_objects, "object")
+            ));
+        }
         if erased.skipped.is_empty() {
             return DONE;
         }

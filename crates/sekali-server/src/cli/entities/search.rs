@@ -11,6 +11,7 @@ use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::erasure;
 use sekali_repair::erasure::{ErasurePlan, FoundEntity, SearchHits, TextMatches};
+use sekali_sources::Sources;
 use sekali_status::customers::customers_of;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -49,12 +50,16 @@ impl SearchArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_for_source(None)?;
         let store = run::open_store(&config).await?;
-        let found = search(&config, &store, &self.text).await?;
+        let sources = sources_if_valid(&config)?;
+        let found = search(&config, &sources, &store, &self.text).await?;
 
-        let mut events = BTreeMap::<_, Vec<i64>>::new();
-        for (seq, customer) in
-            customers_of(&store, &sources_if_valid(&config)?, &found.events).await?
-        {
+        let mut events = BTreeMap::from_iter(
+            found
+                .mirror_customers
+                .iter()
+                .map(|customer| (customer.clone(), Vec::new())),
+        );
+        for (seq, customer) in customers_of(&store, &sources, &found.events).await? {
             events.entry(customer).or_default().push(seq);
         }
         let customers = CustomerEvents::list(&store, events).await?;
@@ -234,6 +239,7 @@ fn found_json(found: &TextMatches, customers: &[CustomerEvents]) -> Value {
 
 pub(super) async fn search(
     config: &Config,
+    sources: &Sources,
     store: &Store,
     text: &str,
 ) -> anyhow::Result<TextMatches> {
@@ -246,7 +252,7 @@ pub(super) async fn search(
         .source
         .iter()
         .flat_map(|source| source.body_secrets());
-    let found = erasure::search(store, text, secret_fields.collect(), |rows| {
+    let found = erasure::search(store, sources, text, secret_fields.collect(), |rows| {
         output::progress(&format!("searched {rows} rows"))
     })
     .await;

@@ -1,0 +1,350 @@
+//! Finds a person in the tables of mirrors, and deletes her rows there.
+//!
+//! An imported object has no event, so nothing else would find it. Each object counts as an entity.
+//! Its erasure mark keeps every later import from writing it again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction, Value, from_row};
+use sekali_engine::store::mirror::positions::{self, ObjectKey};
+use sekali_engine::store::mirror::{FindTables, FoundTables, RowFilter};
+use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_sources::Sources;
+use sekali_sources::mirror::{Mirror, MirrorKind};
+use sekali_status::matching::SearchHits;
+
+use super::SCAN_TIMEOUT;
+use crate::corrections::overwrite_deleted;
+
+const STEP: &str = "look in the mirror";
+/// How many rows one statement reads or deletes.
+const PAGE_LEN: usize = 200;
+
+/// Which objects of an account are looked for.
+#[derive(Clone)]
+pub(super) enum Wanted {
+    All,
+    /// A customer's objects, and those that belong to one of them, such as a charge's dispute.
+    OfCustomer(String),
+    WithId(String),
+}
+
+/// Finds the objects of a source's mirror, each as an entity.
+pub(super) async fn find(
+    store: &Store,
+    sources: &Sources,
+    source: &str,
+    scope: &str,
+    wanted: Wanted,
+) -> Result<BTreeSet<EntityKey>> {
+    let Some(mirror) = sources.get(source).and_then(|source| source.mirror.clone()) else {
+        return Ok(BTreeSet::new());
+    };
+    store
+        .read(FindObjects {
+            mirror,
+            account: scope.to_owned(),
+            wanted,
+        })
+        .await
+}
+
+/// Finds the objects of a source's mirror that have one of these ids.
+pub async fn find_in_mirror(
+    store: &Store,
+    sources: &Sources,
+    source: &str,
+    scope: &str,
+    ids: &[String],
+) -> Result<BTreeSet<EntityKey>> {
+    let mut found = BTreeSet::new();
+    for id in ids {
+        found.extend(find(store, sources, source, scope, Wanted::WithId(id.clone())).await?);
+    }
+    Ok(found)
+}
+
+/// Lists all kinds, since the setting may have had others before.
+fn every_kind(mirror: &Mirror) -> Vec<&Arc<MirrorKind>> {
+    mirror.kinds.iter().chain(&mirror.other_kinds).collect()
+}
+
+fn entity_of(mirror: &Mirror, kind: &MirrorKind, account: &str, id: &str) -> EntityKey {
+    EntityKey {
+        source: mirror.source.clone(),
+        scope: account.to_owned(),
+        entity_type: kind.description.entity_type.clone(),
+        entity_id: id.to_owned(),
+    }
+}
+
+struct FindObjects {
+    mirror: Arc<Mirror>,
+    account: String,
+    wanted: Wanted,
+}
+
+impl Transaction for FindObjects {
+    type Output = BTreeSet<EntityKey>;
+    const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        SCAN_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let Self {
+            mirror,
+            account,
+            wanted,
+        } = self;
+        let (condition, value) = match wanted {
+            Wanted::All => ("object_id <> ?", ""),
+            Wanted::OfCustomer(id) => ("customer_id = ?", &**id),
+            Wanted::WithId(id) => ("object_id = ?", &**id),
+        };
+        let sql = format!(
+            "select kind, object_id from webhook_mirror_rows where source = ? and scope = ? and {condition}"
+        );
+        let values = [&*mirror.source, account, value].map(Value::Text);
+        let found = conn.query(&sql, &values, |row| {
+            Ok(from_row!(row => ObjectKey { kind, account: account.clone(), id: row.get("object_id")? }))
+        });
+        let mut found = found.await.step(STEP)?;
+
+        if let Wanted::OfCustomer(_) = wanted {
+            let linked = self.find_linked(conn, &found).await?;
+            found.extend(linked);
+        }
+        let kinds = every_kind(mirror);
+        let entities = found.iter().filter_map(|key| {
+            let kind = kinds.iter().find(|kind| kind.name == key.kind)?;
+            Some(entity_of(mirror, kind, account, &key.id))
+        });
+        Ok(entities.collect())
+    }
+}
+
+impl FindObjects {
+    /// Finds the objects that name no customer, and belong to one of these.
+    async fn find_linked(
+        &self,
+        conn: &mut Conn<'_>,
+        owners: &[ObjectKey],
+    ) -> Result<Vec<ObjectKey>> {
+        let Self {
+            mirror, account, ..
+        } = self;
+        let tables = FindTables(mirror.clone()).run(conn).await?;
+        let mut linked = Vec::new();
+        for kind in every_kind(mirror) {
+            let Some(table) = tables.all_own(kind).next() else {
+                continue;
+            };
+            for (column, owner_kind) in &kind.description.erased_with {
+                let owner_kind = kind.name_of_relative(owner_kind);
+                let ids = Vec::from_iter(
+                    owners
+                        .iter()
+                        .filter(|key| key.kind == owner_kind)
+                        .map(|key| &*key.id),
+                );
+                for ids in ids.chunks(PAGE_LEN) {
+                    let found = table
+                        .object_ids(
+                            conn,
+                            RowFilter {
+                                account,
+                                column,
+                                ids,
+                            },
+                        )
+                        .await
+                        .step(STEP)?;
+                    linked.extend(found.into_iter().map(|id| ObjectKey {
+                        kind: kind.name.clone(),
+                        account: account.clone(),
+                        id,
+                    }));
+                }
+            }
+        }
+        Ok(linked)
+    }
+}
+
+/// The objects of mirrors that contain a text.
+#[derive(Default)]
+pub(super) struct MirrorMatches {
+    pub(super) entities: BTreeMap<EntityKey, SearchHits>,
+    /// The customers of those that have the whole text.
+    pub(super) customers: BTreeSet<CustomerKey>,
+}
+
+/// Reads every object of every mirror, and finds those that contain `text`.
+pub(super) async fn search(
+    store: &Store,
+    sources: &Sources,
+    text: &str,
+    on_page: &mut impl FnMut(usize),
+) -> Result<MirrorMatches> {
+    let mut matches = MirrorMatches::default();
+    for mirror in Vec::from_iter(sources.iter().flat_map(|source| &source.mirror)) {
+        let tables = Arc::new(store.read(FindTables(mirror.clone())).await?);
+        for kind in every_kind(mirror) {
+            let mut next = ReadObjects {
+                tables: tables.clone(),
+                kind: kind.clone(),
+                after: Default::default(),
+            };
+            loop {
+                let page = store.read(next.clone()).await?;
+                let Some((account, id, _)) = page.last() else {
+                    break;
+                };
+                next.after = (account.clone(), id.clone());
+                on_page(page.len());
+
+                for (account, id, data) in &page {
+                    let hits = SearchHits::find(data.as_bytes(), text);
+                    if hits.is_empty() {
+                        continue;
+                    }
+                    let object = serde_json::from_str(data).unwrap_or_default();
+                    if let Some(id) = kind.customer_of(id, &object).filter(|_| !hits.is_partial()) {
+                        matches.customers.insert(CustomerKey {
+                            source: mirror.source.to_string(),
+                            scope: account.clone(),
+                            id,
+                        });
+                    }
+                    matches
+                        .entities
+                        .insert(entity_of(mirror, kind, account, id), hits);
+                }
+            }
+        }
+    }
+    Ok(matches)
+}
+
+/// Reads the next objects of a kind, each as its account, its id and its JSON. They have their parts.
+#[derive(Clone)]
+struct ReadObjects {
+    tables: Arc<FoundTables>,
+    kind: Arc<MirrorKind>,
+    after: (String, String),
+}
+
+impl Transaction for ReadObjects {
+    type Output = Vec<(String, String, String)>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let Some(table) = self
+            .kind
+            .table
+            .as_ref()
+            .and_then(|table| self.tables.own(&self.kind, table))
+        else {
+            return Ok(Vec::new());
+        };
+        let (account, id) = &self.after;
+        table
+            .read_after(conn, account, id, PAGE_LEN)
+            .await
+            .step(STEP)
+    }
+}
+
+/// Deletes the rows and positions of these entities from their sources' mirrors.
+/// Returns how many objects had rows.
+pub(super) async fn erase(
+    store: &Store,
+    sources: &Sources,
+    entities: &BTreeSet<EntityKey>,
+) -> Result<u64> {
+    let entities = Vec::from_iter(entities.iter().cloned());
+    let is_alike = |one: &EntityKey, other: &EntityKey| {
+        (&one.source, &one.scope, &one.entity_type)
+            == (&other.source, &other.scope, &other.entity_type)
+    };
+
+    let mut erased = 0;
+    for alike in Vec::from_iter(entities.chunk_by(is_alike)) {
+        // Once a source has no `mirror`, its tables are the user's.
+        let Some(mirror) = sources
+            .get(&alike[0].source)
+            .and_then(|source| source.mirror.as_ref())
+        else {
+            continue;
+        };
+        for entities in alike.chunks(PAGE_LEN) {
+            erased += store
+                .write(EraseObjects {
+                    mirror: mirror.clone(),
+                    entities: entities.to_vec(),
+                })
+                .await?;
+        }
+    }
+    Ok(erased)
+}
+
+/// Deletes objects that have one account and one entity type.
+struct EraseObjects {
+    mirror: Arc<Mirror>,
+    entities: Vec<EntityKey>,
+}
+
+impl Transaction for EraseObjects {
+    type Output = u64;
+    const STEP: &'static str = "erase from the mirror";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
+        let Self { mirror, entities } = self;
+        let EntityKey {
+            scope, entity_type, ..
+        } = &entities[0];
+        let ids = Vec::from_iter(entities.iter().map(|entity| &*entity.entity_id));
+        overwrite_deleted(conn).await?;
+        positions::lock(conn, mirror).await?;
+        let tables = FindTables(mirror.clone()).run(conn).await?;
+
+        let mut erased = 0;
+        for kind in every_kind(mirror) {
+            if kind.description.entity_type != *entity_type || !kind.is_of_account(scope) {
+                continue;
+            }
+            // On MySQL, a role does not even see a table for which it has no grant.
+            if let Some(problem) = tables
+                .problem_of(kind)
+                .filter(|_| mirror.kind(&kind.name).is_some())
+            {
+                return Err(Error::Conflict {
+                    problem: format!("the mirror's kind {} was not erased: {problem}", kind.name),
+                });
+            }
+
+            for table in Vec::from_iter(tables.all_own(kind)) {
+                let deleted = table.delete(conn, scope, &ids).await.step(Self::STEP)?;
+                erased += if table.table.part.is_none() {
+                    deleted
+                } else {
+                    0
+                };
+            }
+            let key = |id: &&str| ObjectKey {
+                kind: kind.name.clone(),
+                account: scope.clone(),
+                id: (*id).to_owned(),
+            };
+            let keys = Vec::from_iter(ids.iter().map(key));
+            positions::forget(conn, &mirror.source, &Vec::from_iter(&keys)).await?;
+        }
+        Ok(erased)
+    }
+}
