@@ -26,7 +26,6 @@ use self::read::sample::SamplePayload;
 use self::read::sample_file;
 use self::report::trial;
 use self::write::app::{Application, Framework};
-pub(crate) use self::write::mirror::mirror_files;
 use self::write::{add, api, deploy, environment, file};
 
 mod decide;
@@ -58,7 +57,7 @@ pub struct Init {
     /// Whether `api_key` is only the default of a provider that has to confirm its deliveries.
     #[arg(skip)]
     is_key_implied: bool,
-    /// Keep a copy of the provider's objects, in a new table for each kind.
+    /// Keep a copy of the provider's objects, in a table for each kind.
     /// KINDS names only some, as in subscription,product
     #[arg(long, value_name = "KINDS", num_args = 0..=1, default_missing_value = "", requires = "payload", conflicts_with_all = ["table", "sample", "object", "key"])]
     mirror: Option<String>,

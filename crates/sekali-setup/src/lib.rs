@@ -1,6 +1,5 @@
 //! The commands that set a receiver up. [`init`] writes the user's config file, tables and
-//! handlers. [`demo`] sets up a receiver of its own, with the mirror that `init` writes, and sends
-//! it traffic.
+//! handlers. [`demo`] sets up a receiver of its own, with a mirror, and sends it traffic.
 //!
 //! Both use `sekali_try`: `init` to preview the file that it proposes, and `demo` to send requests.
 //!

@@ -11,8 +11,7 @@
 //!    one that is refused.
 //! 3. If event types name their entity, as `order.created` does, describe that in `[things]`, and
 //!    add a table to the server's `tests/it/providers/tables.rs`.
-//! 4. List the fields of its objects in `payloads/`. `preset/payloads.rs` documents the format, and
-//!    the columns of a mirror.
+//! 4. List the fields of its objects in `payloads/`. `preset/payloads.rs` documents the format.
 //! 5. Add test events to `fixtures/providers`, as its README describes.
 //! 6. If `init` can write tables for it, add a scenario with its ending.
 //!    `crates/sekali-try/src/samples/scenarios.rs` documents the format. A provider of payments

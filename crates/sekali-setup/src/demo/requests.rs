@@ -182,7 +182,7 @@ impl DemoRequest {
     }
 }
 
-pub(super) fn stripe_preset() -> anyhow::Result<&'static Preset> {
+fn stripe_preset() -> anyhow::Result<&'static Preset> {
     Preset::find("stripe").context("the preset of Stripe is missing")
 }
 

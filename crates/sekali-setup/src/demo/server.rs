@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use sekali_db::{Database, Store};
+use sekali_db::Store;
 use sekali_model::clock::Clock;
 use sekali_model::text::time;
 use sekali_node::config::Config;
@@ -13,8 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::requests::{SECRET, stripe_preset};
-use crate::init::mirror_files;
+use super::requests::SECRET;
 
 const CONFIG: &str = include_str!("../../demo/sekali.toml");
 /// The example `research-sync`, whose source is part of the demo.
@@ -23,7 +22,6 @@ const RESEARCH_TABLES: &str = include_str!("../../demo/research.sql");
 const CREDIT_TABLES: &str = "\
     create table if not exists accounts (customer text primary key, credits integer not null);\n\
     create table if not exists credited_invoices (id text primary key);";
-const MIRRORED_KINDS: [&str; 3] = ["customer", "subscription", "invoice"];
 const DATABASE_FILE: &str = "demo.db";
 
 /// The server, running as a background task.
@@ -54,17 +52,14 @@ impl DemoServer {
         let console_address = admin.local_addr()?;
 
         let database_path = folder.join(DATABASE_FILE);
-        let database = Database::Sqlite(database_path.clone());
-        let mirror = mirror_files(stripe_preset()?, "stripe", &MIRRORED_KINDS, &database)?;
         let config = CONFIG
             .replace("{listen}", &address.to_string())
             .replace("{internal_listen}", &internal.local_addr()?.to_string())
             .replace("{admin_listen}", &console_address.to_string())
             .replace("{stand_in}", stand_in_url)
             .replace("{now}", &time(Clock::System.now_ms()))
-            .replace("{mirror}", mirror.effects.trim_start())
             .replace("{research}", &research_source()?);
-        let schema = [CREDIT_TABLES, "", &mirror.sql, RESEARCH_TABLES].join("\n");
+        let schema = [CREDIT_TABLES, "", RESEARCH_TABLES].join("\n");
         let files = [
             ("sekali.toml", config.as_str()),
             ("schema.sql", &schema),

@@ -1,12 +1,12 @@
 //! Plays the systems that the demo's server calls: Stripe's API, a mailer, and an application that
 //! opens tickets. They listen only on loopback, so they check no key or signature.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use axum::Router;
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use http::{StatusCode, header};
@@ -57,6 +57,8 @@ impl StandIn {
         let routes = Router::new()
             .route("/v1/events", get(list_events))
             .route("/v1/webhook_endpoints", get(list_endpoints))
+            .route("/v1/{kinds}", get(list_objects))
+            .route("/v1/{kinds}/{id}", get(show_object))
             .route("/receipts", post(send_receipt))
             .route("/tickets", post(open_ticket))
             .with_state(state.clone());
@@ -94,6 +96,15 @@ impl StripeLog {
         }
         self.0.truncate(MAX_LOGGED_EVENTS);
     }
+
+    /// Lists the objects of a kind, such as `customers`, each as its newest event has it.
+    fn objects(&self, kinds: &str) -> impl Iterator<Item = &Value> {
+        let mut seen = HashSet::new();
+        let objects = self.0.iter().map(|event| &event["data"]["object"]);
+        objects.filter(move |object| {
+            object["object"] == kinds.trim_suffix('s') && seen.insert(&object["id"])
+        })
+    }
 }
 
 async fn list_events(
@@ -112,6 +123,24 @@ async fn list_events(
 
     let page = Vec::from_iter(events.by_ref().take(query.limit));
     json_response(&json!({ "object": "list", "data": page, "has_more": events.next().is_some() }))
+}
+
+async fn list_objects(
+    State(state): State<Arc<StandInState>>,
+    Path(kinds): Path<String>,
+) -> Response {
+    let log = state.log.lock().await;
+    let all = Vec::from_iter(log.objects(&kinds));
+    json_response(&json!({ "object": "list", "data": all, "has_more": false }))
+}
+
+async fn show_object(
+    State(state): State<Arc<StandInState>>,
+    Path((kinds, id)): Path<(String, String)>,
+) -> Response {
+    let log = state.log.lock().await;
+    let found = log.objects(&kinds).find(|object| object["id"] == *id);
+    found.map_or_else(|| StatusCode::NOT_FOUND.into_response(), json_response)
 }
 
 async fn list_endpoints() -> Response {

@@ -5,7 +5,7 @@
 //! | a new config file | [`mod@file`], [`api`], [`environment`], [`store_schema`] |
 //! | more in an existing config file | [`add`], [`edit`] |
 //! | the effects of a table, with a mark for each open question | [`effects`], [`states`] |
-//! | the tables and effects of `--mirror` | [`mirror`] |
+//! | the key of `--mirror` | [`mirror`] |
 //! | the handlers of `--app` | [`app`], [`customers`], [`repeats`] |
 //! | the files of `--docker` and `--systemd` | [`deploy`] |
 

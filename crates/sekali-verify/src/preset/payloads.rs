@@ -95,9 +95,6 @@ pub struct Payloads {
     pub confirmed: Vec<String>,
     /// The largest body that the provider sends, if that is more than receivers accept by default.
     pub max_body_bytes: Option<usize>,
-    /// A jq filter that is true for the events whose objects belong in a mirror.
-    /// Without one, all do.
-    pub mirror_condition: Option<String>,
     /// Whether the events of an ordinary account lack the tenant that the preset reads.
     pub is_tenant_optional: bool,
     /// What it means if an event lacks a field.
@@ -204,8 +201,6 @@ pub struct PayloadObject {
     pub replaced_by: BTreeMap<String, String>,
     /// Its states, if it is a payment, an invoice or a message.
     pub states: Option<PayloadStates>,
-    /// The columns of its table in a mirror.
-    pub mirror: MirrorColumns,
     /// The fields that a customer's page shows.
     pub shown: ShownFields,
     /// Maps a field to its name in older versions of the API, which endpoints may be pinned to.
@@ -222,19 +217,6 @@ pub struct PayloadObject {
     boolean: Vec<String>,
     time: Vec<String>,
     json: Vec<String>,
-}
-
-/// The fields that get a column of their own in a mirror, beside `id` and `data`.
-///
-/// Each is written as `field` or as `field as column`.
-/// It must be among the object's typed or computed fields.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct MirrorColumns {
-    /// The fields that hold the id of another object. Their columns get an index.
-    pub references: Vec<String>,
-    /// The other fields that people query. Leave out those that change without an event.
-    pub values: Vec<String>,
 }
 
 /// Another shape in which some event types report an object.

@@ -10,10 +10,6 @@ use super::columns::{MappedColumn, RowMap};
 use crate::init::read::names::normalize;
 use crate::init::read::object::{ENTITY_ID, Field, Object};
 
-/// The type of a provider's id on MySQL and MariaDB, whose usual collations ignore case.
-pub(crate) const EXACT_KEY: &str =
-    "varchar(255) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */";
-
 /// Quotes the name of a table or column. A dot separates a schema from its table.
 pub(crate) fn identifier(database: &Database, name: &str) -> String {
     let quote = if matches!(database, Database::MySql(_)) {
@@ -119,7 +115,7 @@ impl NewTable {
     pub(crate) fn sql(&self, database: &Database, name: &str, object: &Object) -> String {
         let (id, json, number) = match database {
             Database::Postgres(_) => ("text", "jsonb", "numeric"),
-            Database::MySql(_) => (EXACT_KEY, "json", "decimal(38, 10)"),
+            Database::MySql(_) => (sekali_db::MYSQL_EXACT_KEY, "json", "decimal(38, 10)"),
             Database::Sqlite(_) => ("text", "text", "numeric"),
         };
 

@@ -17,7 +17,7 @@ use sekali_verify::{MapRule, Preset, Revision};
 use super::app::{self, Application, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
 use super::file::ApiNotes;
-use super::mirror::{self, Mirror};
+use super::mirror::PlannedMirror;
 use super::{api, customers, deploy, environment, file};
 use crate::init::decide::plan::InitPlan;
 use crate::init::read::finder::Finder;
@@ -46,10 +46,9 @@ pub(crate) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     init.preset = init
         .preset
         .or_else(|| draft.existing_source()?.preset.clone());
-    if let Some(preset) = draft.added
-        && init.mirror.is_some()
-    {
-        init.use_default_key(preset.name);
+    if init.mirror.is_some() && !draft.has_api_key(&init) {
+        let id = draft.source_id(&init).to_owned();
+        init.use_default_key(&id);
     }
 
     match (init.app, &init.table) {
@@ -116,14 +115,10 @@ impl Draft {
     }
 
     /// Returns what the source does, with all that has been added so far.
-    fn source_use(&self, init: &Init) -> anyhow::Result<api::SourceUse<'static>> {
+    fn source_use(&self) -> anyhow::Result<api::SourceUse<'static>> {
         let config = Config::parse(&self.text, self.config.path()).context(UNUSUAL)?;
         let source = config.source.get(self.index).context(UNUSUAL)?;
-        let preset = init.find_preset()?;
-        let tables = Vec::from_iter(source.effect.iter().filter_map(|effect| effect.table()));
-
-        let is_of_mirror = |table: &&str| mirror::has_table(&source.id, preset, table);
-        let writes_only_mirror = !tables.is_empty() && tables.iter().all(is_of_mirror);
+        let writes_table = source.effect.iter().any(|effect| effect.table().is_some());
         let has_handlers = source
             .effect
             .iter()
@@ -132,7 +127,7 @@ impl Draft {
         Ok(api::SourceUse {
             unfinished: None,
             writes_ids: api::writes_ids(&config, self.index),
-            writes_only_mirror,
+            has_only_mirror: source.has_mirror() && !writes_table,
             has_handlers,
             fetches_customers_as: None,
         })
@@ -177,7 +172,7 @@ impl Draft {
         let source = api::SourceUse {
             unfinished,
             fetches_customers_as: self.is_billing.then_some(self.source_id(init)),
-            ..self.source_use(init)?
+            ..self.source_use()?
         };
         let tables = api::tables(init.find_preset()?, reference, source)?;
         self.text = edit::add_effects(&self.text, self.index, false, &tables).context(UNUSUAL)?;
@@ -199,12 +194,14 @@ impl Draft {
         Ok(())
     }
 
-    /// Adds the effects of a mirror, and the statements that create its tables.
-    fn add_mirror(&mut self, init: &Init) -> anyhow::Result<Mirror> {
-        let mirror = Mirror::plan(init, self.source_id(init), &self.written_tables())?;
-        if mirror.is_empty() {
-            return Ok(mirror);
-        }
+    /// Adds the kinds of `--mirror`. Returns the summary, unless there is nothing to add.
+    fn add_mirror(&mut self, init: &Init) -> anyhow::Result<Option<String>> {
+        let existing = self
+            .existing_source()
+            .and_then(|source| source.mirror.as_ref());
+        let Some(mirror) = PlannedMirror::plan(init, self.source_id(init), existing)? else {
+            return Ok(None);
+        };
 
         ensure!(
             !self.has_secrets_query(),
@@ -221,28 +218,23 @@ impl Draft {
              the source environment = \"live\" or \"test\""
         );
 
-        self.text =
-            edit::add_effects(&self.text, self.index, false, &mirror.effects()).context(UNUSUAL)?;
-        if let Some(sql) = mirror.sql(|| self.config.database())? {
-            self.add_setup(sql)?;
-        }
-        Ok(mirror)
+        self.text = mirror.write_key(&self.text, self.index)?;
+        let database = self.config.database().ok();
+        Ok(Some(mirror.summary(
+            database.as_ref(),
+            self.config.store.schema.as_deref(),
+        )))
     }
 
     fn add_only_mirror(mut self, init: &Init) -> anyhow::Result<()> {
-        let mirror = self.add_mirror(init)?;
-        if mirror.is_empty() {
+        let Some(summary) = self.add_mirror(init)? else {
             return self.add_only_api_key(init, Some("already has these tables of the mirror"));
-        }
+        };
         self.add_api_key(init, None)?;
         self.save()?;
-
-        let has_key = self.has_api_key(init);
         self.note(&format!(
-            "was changed\n\n{}{}{}",
-            mirror.summary(has_key),
-            self.next_steps(init, ""),
-            mirror.import_step(self.source_id(init), has_key)
+            "was changed\n\n{summary}{}",
+            self.next_steps(init, "")
         ));
         Ok(())
     }
@@ -285,23 +277,8 @@ impl Draft {
             return Ok(());
         }
 
-        // A source that had tables before keeps its choice between writing and reporting.
-        let is_new_mirror =
-            self.written_tables().is_empty() && self.source_use(init)?.writes_only_mirror;
-        let write = if is_new_mirror && !import.write {
-            api::WRITE
-        } else {
-            ""
-        };
-
-        let candidates = [
-            format!("{write}{}", api::HANDLERS),
-            api::HANDLERS.to_owned(),
-        ];
-        let mut edited = candidates
-            .iter()
-            .filter_map(|lines| edit::add_to_import(&self.text, self.index, lines));
-        match edited.find(|text| Config::parse(text, self.config.path()).is_ok()) {
+        let edited = edit::add_to_import(&self.text, self.index, api::HANDLERS);
+        match edited.filter(|text| Config::parse(text, self.config.path()).is_ok()) {
             Some(text) => self.text = text,
             None => output::note(
                 "warning: write handlers = true into the source's import settings, so that imports \
@@ -439,11 +416,7 @@ impl Draft {
 
         // A whole application brings its own models.
         // They would be a second set beside the user's tables that the source writes.
-        let preset = init.find_preset()?;
-        let written = self.written_tables();
-        let has_own_tables = written
-            .iter()
-            .any(|table| !mirror::has_table(&id, preset, table));
+        let has_own_tables = !self.written_tables().is_empty();
         let application = if has_own_tables {
             None
         } else {
@@ -456,9 +429,8 @@ impl Draft {
         let init = &init;
 
         let mirror = self.add_mirror(init)?;
-        let has_key = self.has_api_key(init);
-        let mut summary = mirror.summary(has_key);
-        if !mirror.is_empty() && !self.is_billing {
+        let mut summary = mirror.clone().unwrap_or_default();
+        if mirror.is_some() && !self.is_billing {
             summary += "store.url must be your application's database, in which the handlers read \
                 the mirror\n\n";
         }
@@ -503,9 +475,8 @@ impl Draft {
         self.note("was changed");
         let left = project.write(self.config.path());
         output::notes(&format!(
-            "\n{summary}{left}{}{}{}",
+            "\n{summary}{left}{}{}",
             self.next_steps(init, &project.steps()),
-            mirror.import_step(&id, has_key),
             self.api_notes(init).trial
         ));
         Ok(())

@@ -45,16 +45,14 @@ pub(crate) struct SourceUse<'u> {
     pub(crate) unfinished: Option<&'u str>,
     /// Whether it writes the ids of the provider's objects to a table. See [`writes_ids`].
     pub(crate) writes_ids: bool,
-    /// Whether it writes tables, and all of them are the mirror's.
-    pub(crate) writes_only_mirror: bool,
+    /// Whether it has a mirror, and no effect writes a table. A mirror needs no schedules in the file.
+    pub(crate) has_only_mirror: bool,
     /// Whether it sends its events to handlers.
     pub(crate) has_handlers: bool,
     /// Its id, if its handlers get each customer's whole state, and so need no imports.
     pub(crate) fetches_customers_as: Option<&'u str>,
 }
 
-pub(crate) const WRITE: &str =
-    "write = true     # repairs the rows that differ; without this key, it only reports them\n";
 pub(crate) const HANDLERS: &str =
     "handlers = true     # each object that it writes also goes to your `latest` handlers\n";
 
@@ -75,6 +73,9 @@ pub(crate) fn tables(
         );
     }
     let Some(id) = source.fetches_customers_as else {
+        if source.has_only_mirror && !source.has_handlers {
+            return Ok(checks.api_table(reference));
+        }
         return Ok(checks.api_table(reference)
             + &checks.reconcile_table()
             + &checks.import_table(source));
@@ -83,17 +84,10 @@ pub(crate) fn tables(
     let mut text = format!("{}     # {}\n", key_table(reference), customers::PERMISSION);
     text += &customers::url_line(id);
     // A mirror is imported in the version of its webhooks. States then have the preset's version.
-    if !source.writes_only_mirror {
+    if !source.has_only_mirror {
         text += &customers::version_lines(checks.preset);
     }
-    text += &checks.reconcile_table();
-    if source.writes_only_mirror {
-        text += &checks.import_table(SourceUse {
-            has_handlers: false,
-            ..source
-        });
-    }
-    Ok(text)
+    Ok(text + &checks.reconcile_table())
 }
 
 /// Returns whether a source writes the ids of its provider's objects to a table. If the provider
@@ -331,9 +325,6 @@ impl ProviderChecks {
                  every = \"1d\"\n",
                 self.preset.name
             );
-            if source.writes_only_mirror {
-                text += WRITE;
-            }
             if source.has_handlers && self.has_lists() {
                 text += HANDLERS;
             }

@@ -67,6 +67,20 @@ pub(crate) fn add_to_source(text: &str, index: usize, lines: &str) -> Option<Str
     Some(insert(text, last + line.len(), lines))
 }
 
+/// Replaces the value of a key in the source at `index`, if the source has that key.
+pub(crate) fn replace_in_source(
+    text: &str,
+    index: usize,
+    key: &str,
+    value: &str,
+) -> Option<String> {
+    let document = DeTable::parse(text).ok()?;
+    let source = document.get_ref().get("source")?.get_ref().get(index)?;
+    let mut text = text.to_owned();
+    text.replace_range(source.get_ref().get(key)?.span(), value);
+    Some(text)
+}
+
 /// Adds lines at the start of the `[source.import]` of the source at `index`, which may not have
 /// that table yet.
 pub(crate) fn add_to_import(text: &str, index: usize, lines: &str) -> Option<String> {

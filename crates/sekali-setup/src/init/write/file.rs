@@ -8,7 +8,7 @@ use sekali_node::config::{Config, DEFAULT_FILE};
 use sekali_verify::{Preset, Revision, Scheme};
 
 use super::app::{self, Application, Project, Target};
-use super::mirror::Mirror;
+use super::mirror::PlannedMirror;
 use super::{api, customers, edit, states};
 use crate::init::decide::plan::InitPlan;
 use crate::init::read::finder::Finder;
@@ -61,9 +61,9 @@ pub(crate) async fn generate(
     let id = init.source_id();
     let application = Application::of(init);
     let is_billing = application.is_some_and(Application::is_billing);
-    let mirror = Mirror::plan(init, id, &[])?;
+    let mirror = PlannedMirror::plan(init, id, None)?;
 
-    let database = database_config(init, &mirror);
+    let database = database_config(init);
     if let Some((cost, remedy)) = database.serverless_warning() {
         sekali_terminal::output::note(&format!("warning: {cost}; {remedy}"));
     }
@@ -77,10 +77,7 @@ pub(crate) async fn generate(
         (None, None, Some(_)) => None,
         _ => Some(InitPlan::new(finder, &database).await?),
     };
-    let schema = match &plan {
-        Some(plan) => plan.schema.clone(),
-        None => mirror.sql(|| database.database())?,
-    };
+    let schema = plan.as_ref().and_then(|plan| plan.schema.clone());
     if schema.is_some() {
         store += &setup_line(setup);
     }
@@ -95,11 +92,10 @@ pub(crate) async fn generate(
         config += &sample.map(&plan.object);
     }
 
-    config += &mirror.effects();
     config += &match (init.app, &plan) {
         (Some(framework), _) => framework.destination(init.docker),
         (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
-        (None, None) if mirror.is_empty() => EXAMPLE.to_owned(),
+        (None, None) if mirror.is_none() => EXAMPLE.to_owned(),
         (None, None) => String::new(),
     };
     config += &store;
@@ -118,7 +114,7 @@ pub(crate) async fn generate(
         let source = api::SourceUse {
             unfinished: unfinished.as_deref(),
             writes_ids: writes_ids(&config),
-            writes_only_mirror: !mirror.is_empty(),
+            has_only_mirror: mirror.is_some(),
             has_handlers: init.app.is_some(),
             fetches_customers_as: is_billing.then_some(id),
         };
@@ -128,6 +124,9 @@ pub(crate) async fn generate(
 
     if is_billing {
         config = customers::add_key(&config, 0)?;
+    }
+    if let Some(mirror) = &mirror {
+        config = mirror.write_key(&config, 0)?;
     }
 
     let target = Target::New {
@@ -143,21 +142,19 @@ pub(crate) async fn generate(
     }
     let api_notes = ApiNotes::new(init, preset, is_billing.then_some(id));
     steps += &api_notes.steps;
-    let has_key = init.api_key.is_some();
 
     Ok(GeneratedConfig {
         config,
         summary: summary
-            + &mirror.summary(has_key)
+            + &mirror
+                .map_or_default(|mirror| mirror.summary(database.database().ok().as_ref(), None))
             + &init.environment.unwrap_or_default().summary(preset)
             + &api_notes.summary
             + &unsigned_fields(preset, init.api_key.as_deref()),
         schema,
         project,
         plan,
-        next_steps: next_steps(id, preset, &secret, &steps)
-            + &mirror.import_step(id, has_key)
-            + &api_notes.trial,
+        next_steps: next_steps(id, preset, &secret, &steps) + &api_notes.trial,
     })
 }
 
@@ -206,12 +203,12 @@ impl ApiNotes {
 const APP_DATABASE: &str = "env:DATABASE_URL";
 
 /// Returns a configuration with nothing but the database that the new file will name.
-fn database_config(init: &Init, mirror: &Mirror) -> Config {
+fn database_config(init: &Init) -> Config {
     let mut config = Config::default();
     config.store.url.clone_from(&init.store);
 
     // Handlers can only read a mirror that is in their own database.
-    let handlers_read_mirror = init.app.is_some() && !mirror.is_empty();
+    let handlers_read_mirror = init.app.is_some() && init.mirror.is_some();
     if handlers_read_mirror && config.store.url.is_none() {
         config.store.url = Some(APP_DATABASE.to_owned());
     }
