@@ -14,7 +14,6 @@ mod init;
 mod live;
 mod log;
 mod lost;
-mod mirror;
 mod providers;
 mod right_rows;
 mod rows;

@@ -38,6 +38,7 @@ mod limits;
 mod lists;
 mod load;
 mod lock;
+mod mirror;
 mod nodes;
 mod observe;
 mod onboarding;

@@ -12,6 +12,7 @@ use crate::support::{Connection, ORDERS, Server, Start, assert_has, eventually, 
 use crate::{customers, erase, tenants};
 
 mod database;
+mod mirror;
 
 use database::RoleDatabase;
 

@@ -13,12 +13,13 @@ const MAX_WORDS_OF_A_PAGE: usize = 4_000;
 
 const GENERATED: &str = "\n*This page is generated from ";
 /// The pages that are counted apart, by the start of their path, with the line that marks them.
-const APART: [(&str, &str); 11] = [
+const APART: [(&str, &str); 12] = [
     ("docs/reference/codes.md", GENERATED),
     ("docs/reference/commands.md", GENERATED),
     ("docs/reference/keys.md", GENERATED),
     ("docs/reference/logs.md", GENERATED),
     ("docs/reference/metrics.md", GENERATED),
+    ("docs/reference/mirror.md", GENERATED),
     ("docs/reference/problems.md", GENERATED),
     ("docs/reference/providers", GENERATED),
     ("docs/reference/warnings.md", GENERATED),

@@ -5,7 +5,8 @@ use std::ops::Deref;
 
 use serde_json::{Value, json};
 
-use super::{SECRET, Stripe, StripeShop, fail, mirror, send};
+use super::{SECRET, Stripe, StripeShop, fail, send};
+use crate::mirror::{generated_effects, generated_sql};
 use crate::support::{
     Application, Kind, Shop, Start, TestStore, assert_has, eventually, on_each_server,
     on_each_store,
@@ -23,7 +24,7 @@ on_each_server! {
 
 const HELD: &str = "webhook_outbox where held_for is not null and status_reason = 'waiting_for_message' and processing_status = 'received'";
 
-/// A mirror of Stripe's subscriptions, with an application that accepts everything.
+/// A table of Stripe's subscriptions, with an application that accepts everything.
 struct Mirrored<'s> {
     shop: StripeShop<'s>,
     application: Application,
@@ -41,6 +42,13 @@ fn head_of(body: &str) -> Value {
     serde_json::from_str(body.lines().next().unwrap()).unwrap()
 }
 
+/// Prepares a receiver whose effects keep a table of whole subscriptions.
+fn with_effects(store: &TestStore, stripe: &Stripe, more: &str) -> Start {
+    let effects = generated_effects("stripe_subscriptions");
+    let config = stripe.source(&format!("{effects}[source.import]\n{more}\n"));
+    super::prepare(store, &config, &generated_sql(store))
+}
+
 /// `more` continues the source after its import settings.
 fn prepare(store: &TestStore, stripe: &Stripe, application: &Application, more: &str) -> Start {
     let more = format!(
@@ -49,7 +57,7 @@ fn prepare(store: &TestStore, stripe: &Stripe, application: &Application, more: 
          [alerts]\nbacklog = '1s'\n",
         application.port()
     );
-    mirror::prepare(store, stripe, "subscription", &more)
+    with_effects(store, stripe, &more)
 }
 
 impl<'s> Mirrored<'s> {
@@ -419,7 +427,7 @@ fn another_source_and_another_destination_are_not_held() {
 #[test]
 fn the_key_needs_an_application_and_is_ignored_for_midtrans() {
     let (store, stripe) = (TestStore::sqlite(), Stripe::with_customers(0));
-    let start = mirror::prepare(&store, &stripe, "subscription", "handlers = true");
+    let start = with_effects(&store, &stripe, "handlers = true");
     assert_has(
         &fail(&start, "check"),
         "import.handlers: the source has no `message` effect",

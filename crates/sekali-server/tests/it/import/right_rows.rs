@@ -451,3 +451,38 @@ fn no_handler_hears_of_a_record_in_python() {
     shop.succeeds("import shop customer --handlers --yes");
     assert_eq!(runs(), [4, 1]);
 }
+
+#[test]
+fn the_whole_object_is_compared_without_its_volatile_fields() {
+    let store = TestStore::sqlite();
+    store.run(&crate::mirror::generated_sql(&store));
+    let effects = crate::mirror::generated_effects("stripe_invoices");
+    let shop = StripeShop::start(&store, 1, &[&effects, super::LEDGER]);
+    let has_new_link = || {
+        store
+            .query("select data from stripe_invoices")
+            .contains("link-2")
+    };
+    shop.announce(
+        "invoice.updated",
+        "in_1",
+        json!({ "hosted_invoice_url": "link-1" }),
+    );
+
+    shop.change("in_1", "hosted_invoice_url", "link-2");
+    shop.assert_nothing_to_write();
+    assert!(!has_new_link());
+
+    // Stripe changes some fields without an event, so this difference is no sign of a lost one.
+    shop.change("in_1", "footer", "Thank you");
+    shop.forbid("events");
+    shop.import(
+        "--yes",
+        &[
+            "stripe_invoices in_1: differs; data differs in footer",
+            "1 difference: 1 written, 0 left",
+        ],
+    );
+    assert!(has_new_link());
+    assert_eq!(shop.count("webhook_unhandled"), 0);
+}

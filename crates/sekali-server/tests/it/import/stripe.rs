@@ -113,22 +113,6 @@ impl Stripe {
         )
     }
 
-    /// Makes a config file that `init` has written call this stand-in, and receive at the path to
-    /// which [`send`] posts.
-    pub(crate) fn redirect(&self, config: &str) -> String {
-        let api = format!(
-            "[source.api]\n url = '{}'\nca_file = 'ca.pem'\n\
-             read = {{ lag = '0s', interval = '1ms' }}\n",
-            self.url()
-        );
-        config
-            .replace(
-                "preset = \"stripe\"\n",
-                "preset = \"stripe\"\npath = 'shop'\n",
-            )
-            .replace("[source.api]\n", &api)
-    }
-
     pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
         self.account.lock().unwrap()
     }

@@ -16,6 +16,8 @@ pub(super) struct RoleDatabase {
     pub(super) receiver: String,
     pub(super) keeper: String,
     pub(super) reader: String,
+    /// The script of the guide, with the names of these roles.
+    pub(super) grants: String,
 }
 
 impl RoleDatabase {
@@ -40,6 +42,7 @@ impl RoleDatabase {
         let url = |role: &str| owner.replace("postgres@", &format!("{name}_{role}@"));
         Self {
             kind: "postgres",
+            grants,
             receiver: url("receiver"),
             keeper: url("keeper"),
             reader: url("reader"),
@@ -71,6 +74,7 @@ impl RoleDatabase {
         let url = |role: &str| owner.replace("sekali:", &format!("{name}_{role}:"));
         Self {
             kind: "mysql",
+            grants,
             receiver: url("receiver"),
             keeper: url("keeper"),
             reader: url("reader"),

@@ -1,0 +1,102 @@
+//! Generates the manual's page of the mirror's tables.
+
+use sekali_sources::mirror::{Mirror, MirrorKind, MirrorTable, mirrored_presets};
+use sekali_sources::objects::ObjectApi;
+use sekali_testkit::generated::{assert_current, table};
+use sekali_verify::Preset;
+
+const INTRODUCTION: &str = "# The mirror's tables\n\n\
+    *This page is generated from the descriptions of the kinds.*\n\n\
+    [Mirror a provider](../use/mirror.md) explains the key `mirror`. A table's name begins with its source's id. \
+    Each table also has the columns `id` and `data`. No live account was used to check these kinds, only the providers' SDKs and API descriptions.\n\n\
+    | type | PostgreSQL | MySQL and MariaDB | SQLite |\n| --- | --- | --- | --- |\n\
+    | id, with an index | `text` | `varchar(255)`, compared exactly | `text` |\n\
+    | text, which is the default | `text` | `longtext` | `text` |\n\
+    | integer | `bigint` | `bigint` | `bigint` |\n\
+    | decimal | `numeric` | `decimal(38, 18)` | `numeric` |\n\
+    | boolean | `boolean` | `boolean` | 0 or 1 |\n\
+    | time | `timestamptz` | `datetime(6)`, in UTC | text in UTC; Paddle's is RFC 3339 |\n\
+    | `data` | `jsonb` | `json` | `text` |\n\n\
+    An odd value never costs its row:\n\n\
+    | value | becomes |\n| --- | --- |\n\
+    | one that its column cannot hold | NULL. `data` still has it. |\n\
+    | a NUL, or half of an emoji | the character U+FFFD |\n\
+    | a number that needs more than 64 bits | a string in `data` |\n\
+    | an array or object inside 31 others | a string with its JSON |\n\
+    | an id of more than 255 bytes | its start and its hash |\n";
+
+#[test]
+fn the_page_of_the_mirror_has_every_table() {
+    let mut page = INTRODUCTION.to_owned();
+    for preset in mirrored_presets() {
+        let api = ObjectApi::of(Some(preset), None).unwrap();
+        let mirror = Mirror::new(preset, Some(preset), &api, &["*".to_owned()]).unwrap();
+        let rows = mirror
+            .kinds
+            .iter()
+            .flat_map(|kind| kind.tables().map(|table| row(kind, table)));
+        let rows = table(
+            ["kind", "table", "columns", "filled by", "a row goes after"],
+            rows,
+        );
+        page = format!(
+            "{page}\n## {}\n\n{rows}",
+            Preset::find(preset).unwrap().title
+        );
+    }
+    assert_current("mirror.md", &page);
+}
+
+fn row(kind: &MirrorKind, table: &MirrorTable) -> [String; 5] {
+    let owner = table
+        .part
+        .iter()
+        .map(|part| format!("`{}` (id)", part.column));
+    let columns = table.columns.iter().map(|column| {
+        format!("`{}` ({:?})", column.name, column.kind)
+            .to_lowercase()
+            .replace(" (text)", "")
+    });
+
+    let description = &kind.description;
+    let filled_by = match &description.parent {
+        Some(parent) => format!("events; if you name the kind, also a list for each {parent}"),
+        None if description.types.is_empty() => "only its list".to_owned(),
+        None if description.list.is_empty() => "events, and the objects that contain it".to_owned(),
+        None => "events and its list".to_owned(),
+    };
+
+    let mut proofs = Vec::from_iter(
+        description
+            .deleted_type
+            .iter()
+            .map(|name| format!("`{name}`")),
+    );
+    if description.lists_all {
+        proofs.push(
+            if kind.is_readable() {
+                "a 404"
+            } else {
+                "two lists without it"
+            }
+            .to_owned(),
+        );
+    }
+    proofs.extend(
+        description
+            .goes_with
+            .values()
+            .map(|owner| format!("its {owner}'s deletion")),
+    );
+    if let Some(part) = &table.part {
+        proofs = vec![format!("it has left its {}", part.column)];
+    }
+
+    [
+        format!("`{}`", kind.name),
+        format!("`{}`", table.name),
+        Vec::from_iter(owner.chain(columns)).join(", "),
+        filled_by,
+        proofs.join(", or "),
+    ]
+}
