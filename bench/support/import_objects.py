@@ -79,6 +79,10 @@ class Stripe(BaseHTTPRequestHandler):
             end = min(start + PAGE_LEN, self.count)
             items = ",".join(OBJECTS[kind].replace("#", str(number)) for number in range(start, end))
             body = f'{{"data": [{items}], "has_more": {json.dumps(end < self.count)}}}'
+        self.answer(body)
+
+    def answer(self, body: str) -> None:
+        """Send a body with the status 200."""
         self.send_response_only(200)
         self.send_header("Date", self.date_time_string())
         self.send_header("Content-Length", str(len(body)))

@@ -12,9 +12,10 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http.server import ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from import_objects import OBJECTS, Stripe
 
@@ -36,6 +37,25 @@ def invoice_event(dice: random.Random, number: int, invoice: str) -> str:
     return json.dumps({**event, "type": "invoice.updated", "livemode": True}, separators=(",", ":"))
 
 
+class Account(Stripe):
+    """Also has an empty log and an endpoint, and counts the reads of single invoices."""
+
+    reads = 0
+
+    def do_GET(self) -> None:
+        """Answer a request that is not for a list of objects, or leave it to the base class."""
+        kind, _, one = urlsplit(self.path).path.removeprefix("/v1/").partition("/")
+        if kind not in OBJECTS:
+            endpoint = {"id": "we_1", "url": "https://example.com/hooks/stripe", "status": "enabled"}
+            listed = [{**endpoint, "enabled_events": ["*"]}] if kind == "webhook_endpoints" else []
+            self.answer(json.dumps({"data": listed, "has_more": False}))
+        elif one:
+            Account.reads += 1
+            self.answer(OBJECTS[kind].replace("inv_#", one))
+        else:
+            super().do_GET()
+
+
 @dataclass
 class Product:
     """The commands of one product, and its tables."""
@@ -46,6 +66,9 @@ class Product:
     prefix: str
     # A query for the number of webhooks that were answered, and are not applied yet.
     pending: str
+    is_sekali: bool = False
+    # What else its last measurement of each case has shown.
+    notes: dict[str, str] = field(default_factory=dict)
 
 
 def sql(statement: str) -> str:
@@ -86,13 +109,21 @@ def webhooks(sekali: str, product: Product, events: int) -> tuple[float, float]:
     """Return the events a second until the last one is applied, and the peak memory."""
     url = f"http://127.0.0.1:{os.environ['PORT']}/hooks/stripe"
     send = [sekali, "send", "--preset=stripe", "--secret=env:SECRET", f"--url={url}", f"--concurrency={CONNECTIONS}"]
+    Account.count = Account.reads = 0
     server = subprocess.Popen(product.serve, stderr=subprocess.DEVNULL)
     try:
         wait_until(is_listening)
         began = time.monotonic()
         subprocess.run([*send, "events.jsonl"], check=True, capture_output=True)
         wait_until(lambda: sql(product.pending) == "0")
-        rate = events / (time.monotonic() - began)
+        applied = time.monotonic()
+        rate = events / (applied - began)
+        if product.is_sekali:
+            wait_until(lambda: sql("select count(due_at) from webhook_mirror_rows") == "0")
+            product.notes["reads"] = (
+                f"The {events:,} webhooks led to {Account.reads:,} reads of invoices, "
+                f"which ended {time.monotonic() - applied:.0f} s after the last webhook was applied."
+            )
     finally:
         server.terminate()
     if int(sql(f"select count(*) from {product.prefix}invoices")) != events // EVENTS_PER_INVOICE:
@@ -100,18 +131,28 @@ def webhooks(sekali: str, product: Product, events: int) -> tuple[float, float]:
     return rate, peak_megabytes(server)
 
 
+def megabytes_of(prefix: str) -> float:
+    """Return the size of the tables whose names have a prefix, with their indexes."""
+    tables = f"pg_class where relkind = 'r' and starts_with(relname, '{prefix}')"
+    return int(sql(f"select sum(pg_total_relation_size(oid)) from {tables}")) / 1e6
+
+
 def backfill(product: Product, objects: int) -> tuple[float, float]:
     """Return the objects a second, and the peak memory."""
+    Account.count = objects // 2
     began = time.monotonic()
     process = subprocess.Popen(product.backfill, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     megabytes = peak_megabytes(process)
     rate = objects / (time.monotonic() - began)
     if sum(int(sql(f"select count(*) from {product.prefix}{kind}")) for kind in ("customers", "invoices")) != objects:
         sys.exit(f"the backfill of {product.prefix} lacks rows")
+    if product.is_sekali:
+        own, mirror = megabytes_of("webhook_"), megabytes_of(product.prefix)
+        product.notes["size"] = f"After the backfill, the mirror took {mirror:.0f} MB, and Sekali's own tables {own:.0f} MB."
     return rate, megabytes
 
 
-def prepare(sekali: str, database: str, events: int, objects: int) -> None:
+def prepare(sekali: str, database: str, events: int) -> None:
     """Start the stand-in, and write the events and the file that `init --mirror` writes."""
     dice = random.Random(1)
     with Path("events.jsonl").open("w") as file:
@@ -119,8 +160,7 @@ def prepare(sekali: str, database: str, events: int, objects: int) -> None:
             file.write(invoice_event(dice, number, str(number % (events // EVENTS_PER_INVOICE))) + "\n")
     invoice = json.loads(invoice_event(dice, 0, "#"))["data"]["object"]
     OBJECTS["invoices"] = json.dumps({**invoice, "id": "inv_#", "livemode": True})
-    Stripe.count = objects // 2
-    api = ThreadingHTTPServer(("127.0.0.1", 0), Stripe)
+    api = ThreadingHTTPServer(("127.0.0.1", 0), Account)
     threading.Thread(target=api.serve_forever, daemon=True).start()
 
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -131,8 +171,8 @@ def prepare(sekali: str, database: str, events: int, objects: int) -> None:
     init = [sekali, "init", "--preset=stripe", "--store=env:DATABASE_URL", "--mirror=customer,invoice"]
     subprocess.run(init, check=True, capture_output=True)
 
-    # The sync engine has neither schedules nor a pause between its requests.
-    config = re.sub(r"(?m)^(every|write) = .*\n", "", Path("sekali.toml").read_text())
+    # The sync engine has no pause between its requests.
+    config = Path("sekali.toml").read_text()
     address = f'url = "http://127.0.0.1:{api.server_port}"\nread.interval = "0s"\n'
     listen = f'[server]\nlisten = "127.0.0.1:{port}"\ninternal_listen = "127.0.0.1:0"\n'
     Path("sekali.toml").write_text(config.replace("[source.api]\n", f"[source.api]\n{address}") + listen)
@@ -140,11 +180,11 @@ def prepare(sekali: str, database: str, events: int, objects: int) -> None:
 
 def main(sekali: str, database: str, rounds: int = 3, events: int = 20_000, objects: int = 100_000) -> None:
     """Measure both products in turn, and print the medians."""
-    prepare(sekali, database, events, objects)
+    prepare(sekali, database, events)
     peer = ["node", str(BENCH / "peers/sync-engine.mjs")]
     pending = "select count(*) from sekali.webhook_parcels"
     products = [
-        Product([sekali, "migrate"], [sekali, "serve"], [sekali, "import", "stripe", "--yes"], "stripe_", pending),
+        Product([sekali, "migrate"], [sekali, "serve"], [sekali, "import", "stripe", "--yes"], "stripe_", pending, is_sekali=True),
         Product([*peer, "migrate"], [*peer, "serve"], [*peer, "backfill"], "stripe.", "select 0"),
     ]
     cases: dict[str, Callable[[Product], tuple[float, float]]] = {
@@ -165,6 +205,7 @@ def main(sekali: str, database: str, rounds: int = 3, events: int = 20_000, obje
         ratio = f"{statistics.median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"
         sizes = [f"{max(megabytes for _, megabytes in side):.0f}" for side in (own, other)]
         print(f"| {' | '.join([name, *rates, ratio, *sizes])} |", flush=True)
+    print("", *products[0].notes.values(), sep="\n")
 
 
 if __name__ == "__main__":
