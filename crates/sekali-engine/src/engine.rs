@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use crate::admit::admission::{Admission, AdmissionTasks};
 use crate::apply::side_paths::customers::ReaderSignals;
 use crate::apply::side_paths::fetcher::Fetchers;
-use crate::apply::side_paths::mirror;
 use crate::apply::{
     AllForwardGroups, Applier, OwnerCache, SchemaChecks, Watchdog, Worker, longest_lease,
     source_queues,
@@ -33,6 +32,7 @@ use crate::queue::claims::{
 use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::WakeSignal;
+use crate::store::mirror::MirrorWriter;
 use crate::store::{
     EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, check_environments,
     check_renamed, expire_all_leases,
@@ -563,7 +563,11 @@ fn new_worker(
         delivery_wakes: delivery.wakes().into(),
         relay: None,
         fetchers: Fetchers::default(),
-        mirrors: mirror::writers(sources),
+        mirrors: sources
+            .iter()
+            .flat_map(|source| source.mirror.clone())
+            .map(MirrorWriter::new)
+            .collect(),
         reads_due: watch::Sender::new(()),
         forward_groups: AllForwardGroups::of(sources),
     }

@@ -136,7 +136,7 @@ impl EndpointCheck {
         })
     }
 
-    /// Names each type that the endpoint has only for a mirror, although it makes the provider wait.
+    /// Names the endpoint's types that nothing needs, and that make the provider wait.
     fn find_risks(
         &self,
         all: &[Box<RawValue>],

@@ -20,7 +20,7 @@ pub mod fetcher;
 pub mod forget;
 pub(super) mod forward;
 pub mod import;
-pub(crate) mod mirror;
+mod mirror;
 mod notices;
 pub(super) mod replay;
 pub mod resend;

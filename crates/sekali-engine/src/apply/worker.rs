@@ -16,9 +16,9 @@ use super::load::OwnerCache;
 use super::schema_checks::SchemaChecks;
 use super::side_paths::fetcher::Fetchers;
 use super::side_paths::forward::groups::AllForwardGroups;
-use super::side_paths::mirror::MirrorWriters;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::WakeSignal;
+use crate::store::mirror::MirrorWriter;
 
 pub(super) mod fail;
 pub(super) mod filtering;
@@ -44,7 +44,7 @@ pub(crate) struct Worker {
     /// Reads the objects of notices.
     pub(crate) fetchers: Fetchers,
     /// Writes the mirror of each source that has one.
-    pub(crate) mirrors: MirrorWriters,
+    pub(crate) mirrors: Arc<[MirrorWriter]>,
     /// Tells this process's readers of customers and of mirrors that they have work.
     pub(crate) reads_due: watch::Sender<()>,
     /// The destinations that receive each entity's messages in order.

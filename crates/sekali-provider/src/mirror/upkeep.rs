@@ -33,7 +33,7 @@ const BACKOFF: Backoff = Backoff {
 /// The time between two looks while handlers are waiting, or another node imports.
 const SHORT_PAUSE: Duration = Duration::from_secs(2);
 /// How many objects of a kind show whether its tables were emptied. An empty table is no sign,
-/// since the next webhook adds a row. Rows that are deleted one by one come back with the next import.
+/// since the next webhook adds a row. The next import finds other missing rows.
 const SAMPLE_LEN: i64 = 50;
 
 impl MirrorReader {

@@ -231,7 +231,7 @@ pub(super) async fn search(
     Ok(matches)
 }
 
-/// Reads the next objects of a kind, each as its account, its id and its JSON. They have their parts.
+/// Reads the next objects of a kind, each as its account, its id and its JSON with its parts.
 #[derive(Clone)]
 struct ReadObjects {
     tables: Arc<FoundTables>,

@@ -4,42 +4,28 @@
 //! or waits does not keep a row out of the mirror, and a handler finds its event's row there. If
 //! the process dies between the two commits, the event writes the same state again.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Reason;
-use sekali_sources::Sources;
 
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::worker::Worker;
-use crate::store::mirror::{MirrorWrite, MirrorWriter};
+use crate::store::mirror::MirrorWrite;
 
 /// How far the provider's clock may be ahead of ours.
 /// An event with a later time would keep every other state out of its row until then.
 const MAX_SKEW_MS: i64 = 300_000;
 
-/// The writer of each source that has a mirror.
-pub(crate) type MirrorWriters = HashMap<Arc<str>, Arc<MirrorWriter>>;
-
-pub(crate) fn writers(sources: &Sources) -> MirrorWriters {
-    let mirrors = sources.iter().flat_map(|source| source.mirror.clone());
-    mirrors
-        .map(|mirror| (mirror.source.clone(), MirrorWriter::new(mirror).into()))
-        .collect()
-}
-
 impl Worker {
     /// Writes the objects of these events, and notes the outcome in each event.
     pub(crate) async fn write_mirrors(&self, events: &mut [MatchedEvent]) -> Result<()> {
-        for (source, writer) in &self.mirrors {
+        for writer in self.mirrors.iter() {
             let mut writes = Vec::new();
             // An event's first write is about its own object, and the others about those inside.
             let mut own_writes = Vec::new();
             for matched in events.iter_mut() {
-                if matched.source.id != *source || !is_for_mirror(matched) {
+                if matched.source.id != writer.mirror.source || !is_for_mirror(matched) {
                     continue;
                 }
                 let MatchedEvent { event, body, .. } = &*matched;

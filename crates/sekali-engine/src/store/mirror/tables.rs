@@ -128,7 +128,7 @@ impl Transaction for FindTables {
     }
 }
 
-/// MySQL has no function that knows of a user's roles, so this runs a statement that matches no row.
+/// MySQL has no function that knows of a user's roles, so this tries a harmless statement.
 async fn is_granted_on_mysql(conn: &mut Conn<'_>, table: &str) -> Result<bool, DbError> {
     match conn
         .script(&format!("delete from {table} where id is null and false"))

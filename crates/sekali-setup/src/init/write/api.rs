@@ -45,7 +45,7 @@ pub(crate) struct SourceUse<'u> {
     pub(crate) unfinished: Option<&'u str>,
     /// Whether it writes the ids of the provider's objects to a table. See [`writes_ids`].
     pub(crate) writes_ids: bool,
-    /// Whether it has a mirror, and no effect writes a table. A mirror needs no schedules in the file.
+    /// Whether it has a mirror, and no effect writes a table. It then needs no schedules.
     pub(crate) has_only_mirror: bool,
     /// Whether it sends its events to handlers.
     pub(crate) has_handlers: bool,
