@@ -36,7 +36,7 @@ fn price(amount: Option<i64>, count: i64, interval: &str) -> Value {
     json!({ "id": "price_flat", "currency": "eur", "unit_amount": amount, "recurring": recurring })
 }
 
-/// Adds a subscription with one item, whose id is also its currency and says where its discounts are.
+/// Adds a subscription. Its item's id is also its currency, and says where its discounts are.
 fn subscribe(account: &mut Account, mut item: Value, status: &str, coupons: &[&str]) {
     let name = &item["id"].as_str().unwrap().to_owned();
     item["price"]["currency"] = json!(name);

@@ -5,25 +5,7 @@ use sekali_sources::objects::ObjectApi;
 use sekali_testkit::generated::{assert_current, table};
 use sekali_verify::Preset;
 
-const INTRODUCTION: &str = "# The mirror's tables\n\n\
-    *This page is generated from the descriptions of the kinds.*\n\n\
-    [Mirror a provider](../use/mirror.md) explains the key `mirror`. A table's name begins with its source's id. \
-    Each table also has the columns `id` and `data`. No live account was used to check these kinds, only the providers' SDKs and API descriptions.\n\n\
-    | type | PostgreSQL | MySQL and MariaDB | SQLite |\n| --- | --- | --- | --- |\n\
-    | id, with an index | `text` | `varchar(255)`, compared exactly | `text` |\n\
-    | text, which is the default | `text` | `longtext` | `text` |\n\
-    | integer | `bigint` | `bigint` | `bigint` |\n\
-    | decimal | `numeric` | `decimal(38, 18)` | `numeric` |\n\
-    | boolean | `boolean` | `boolean` | 0 or 1 |\n\
-    | time | `timestamptz` | `datetime(6)`, in UTC | text in UTC; Paddle's is RFC 3339 |\n\
-    | `data` | `jsonb` | `json` | `text` |\n\n\
-    An odd value never costs its row:\n\n\
-    | value | becomes |\n| --- | --- |\n\
-    | one that its column cannot hold | NULL. `data` still has it. |\n\
-    | a NUL, or half of an emoji | the character U+FFFD |\n\
-    | a number that needs more than 64 bits | a string in `data` |\n\
-    | an array or object inside 31 others | a string with its JSON |\n\
-    | an id of more than 255 bytes | its start and its hash |\n";
+const INTRODUCTION: &str = include_str!("reference.txt");
 
 #[test]
 fn the_page_of_the_mirror_has_every_table() {

@@ -189,3 +189,19 @@ fn new_tables_are_in_sekalis_schema_and_closed_to_others_on_postgres() {
         where attrelid = 'sekali.stripe_products'::regclass and attname = 'data'";
     assert_eq!(store.query(compression), "l");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_tables_move_with_sekalis_own_on_postgres() {
+    let mut store = TestStore::on(Kind::Postgres);
+    let api = Api::start(Provider::Stripe);
+    prepare(&store, &api, "mirror = ['product']").succeeds(&["migrate"]);
+    store.run("insert into sekali.stripe_products (id, data) values ('prod_1', '{}')");
+
+    store.settings += "\nschema = 'moved'";
+    prepare(&store, &api, "mirror = ['product']").succeeds(&["migrate", "--move-from", "sekali"]);
+    assert_eq!(
+        store.query("select id from moved.stripe_products"),
+        "prod_1"
+    );
+}
