@@ -148,7 +148,7 @@ def backfill(product: Product, objects: int) -> tuple[float, float]:
         sys.exit(f"the backfill of {product.prefix} lacks rows")
     if product.is_sekali:
         own, mirror = megabytes_of("webhook_"), megabytes_of(product.prefix)
-        product.notes["size"] = f"After the backfill, the mirror took {mirror:.0f} MB, and Sekali's own tables {own:.0f} MB."
+        product.notes["size"] = f"After a backfill, the mirror took {mirror:.0f} MB, and Sekali's tables {own:.0f} MB."
     return rate, megabytes
 
 
@@ -183,8 +183,9 @@ def main(sekali: str, database: str, rounds: int = 3, events: int = 20_000, obje
     prepare(sekali, database, events)
     peer = ["node", str(BENCH / "peers/sync-engine.mjs")]
     pending = "select count(*) from sekali.webhook_parcels"
+    fill = [sekali, "import", "stripe", "--yes"]
     products = [
-        Product([sekali, "migrate"], [sekali, "serve"], [sekali, "import", "stripe", "--yes"], "stripe_", pending, is_sekali=True),
+        Product([sekali, "migrate"], [sekali, "serve"], fill, "stripe_", pending, is_sekali=True),
         Product([*peer, "migrate"], [*peer, "serve"], [*peer, "backfill"], "stripe.", "select 0"),
     ]
     cases: dict[str, Callable[[Product], tuple[float, float]]] = {
