@@ -9,11 +9,13 @@ use crate::support::{Kind, TestStore, now};
 
 const DAY: i64 = 86_400;
 
-/// Mirrors the account, and runs the query of a section.
+/// Mirrors the account with its events, and runs the query of a section.
 fn answer(api: Api, title: &str) -> String {
     let mut store = TestStore::on(Kind::Postgres);
     store.settings += "\nschema = 'sekali'";
-    let _shop = Mirrored::filled(&store, api, "mirror = true");
+    let shop = Mirrored::filled(&store, api, "mirror = true");
+    let events = shop.api.account().log.clone();
+    events.iter().for_each(|event| shop.deliver(event));
 
     let page = manual("use/finance");
     let query = |text: &str| {
@@ -152,6 +154,12 @@ fn monthly_recurring_revenue_on_postgres() {
         subscribe(&mut account, item(name, quantity, price), status, coupons);
         expected.extend((!revenue.is_empty()).then(|| format!("{name}|{revenue}")));
     }
+
+    // This discount was replaced, and no event has reported its deletion.
+    let replaced = json!({ "source": { "coupon": "HALF" }, "subscription": "a_plain" });
+    account
+        .add("discount", "di_replaced", replaced)
+        .change("customer.discount.created", "di_replaced", json!({}));
     drop(account);
     assert_eq!(
         answer(api, "Monthly recurring revenue"),
