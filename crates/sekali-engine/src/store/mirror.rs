@@ -36,7 +36,7 @@ pub use write::{ChangedColumn, MirrorWrite, RowChange, Written};
 use write::{WriteMode, WriteObjects};
 
 /// The most objects that one transaction writes. On SQLite, deliveries wait for it.
-const BATCH_LEN: usize = 200;
+const BATCH_LEN: usize = 256;
 
 /// Writes one source's mirror.
 pub struct MirrorWriter {

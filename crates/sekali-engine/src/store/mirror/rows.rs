@@ -55,6 +55,15 @@ impl Dialect {
         }
     }
 
+    /// Returns the expression that reads a member of `data` as JSON, or as NULL if it is absent.
+    fn member(self, name: &str) -> String {
+        match self {
+            Self::Sqlite => format!("data -> '$.{name}'"),
+            Self::Postgres => format!("(data -> '{name}')::text"),
+            Self::MySql => format!("cast(json_extract(data, '$.{name}') as char)"),
+        }
+    }
+
     /// Returns the expression that reads a column as the text that was written to it.
     fn as_text(self, name: &str, kind: ColumnKind) -> String {
         let name = self.quoted(name);
@@ -198,6 +207,27 @@ impl OwnTable<'_> {
             })
         })
         .await
+    }
+
+    /// Reads one member of some objects. Returns the ids of those that have it, with its values.
+    pub(super) async fn read_member(
+        &self,
+        conn: &mut Conn<'_>,
+        filter: RowFilter<'_>,
+        name: &str,
+    ) -> Result<Vec<(String, Json)>, DbError> {
+        let (condition, values) = self.condition(filter);
+        let values = Vec::from_iter(values.iter().map(|value| Value::Text(value)));
+        let member = self.dialect.member(name);
+        let sql = format!(
+            "select id, {member} as found from {} where {condition}",
+            self.sql_name
+        );
+        let rows = conn.query(&sql, &values, |row| {
+            let (id, text) = (row.get("id")?, row.get::<Option<String>>("found")?);
+            Ok(text.and_then(|text| Some((id, serde_json::from_str(&text).ok()?))))
+        });
+        Ok(rows.await?.into_iter().flatten().collect())
     }
 
     /// Reads the objects that follow one, each as its account, its id and its JSON.

@@ -4,7 +4,7 @@
 //! then writes each object's last state once.
 //!
 //! A read is compared with the stored rows, so it repairs whatever has happened to them. An event
-//! is not, which saves it a query. It needs the stored object only if it lacks a part of its own.
+//! is not. It reads only those members of the stored object that its own object lacks.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -115,6 +115,8 @@ struct Objects<'w> {
     problems: HashMap<&'w str, String>,
     positions: HashMap<ObjectKey, RowPosition>,
     stored: HashMap<ObjectKey, StoredRows>,
+    /// The stored members that events lack, as one object for each key.
+    kept: HashMap<ObjectKey, Value>,
     /// The objects whose positions have changed. A missing position is forgotten.
     moved: BTreeSet<ObjectKey>,
     /// The objects whose rows have to be written, or deleted if they are `None`.
@@ -248,11 +250,22 @@ impl<'w> Objects<'w> {
 
         let mut keys = BTreeSet::new();
         let mut compared = BTreeSet::new();
+        let mut lacking: BTreeMap<&str, BTreeSet<ObjectKey>> = BTreeMap::new();
         for seen in write.observations() {
             let key = ObjectKey::of(seen);
-            let needs_rows = seen.evidence == Evidence::Read || !seen.lacks.is_empty();
-            if needs_rows && !problems.contains_key(&*key.kind) {
+            // An object without a table has no members but its parts.
+            let needs_parts = seen.kind.table.is_none() && !seen.lacks.is_empty();
+            if problems.contains_key(&*key.kind) {
+                // Its tables cannot be read either.
+            } else if seen.evidence == Evidence::Read || needs_parts {
                 compared.insert(key.clone());
+            } else {
+                for pointer in &seen.lacks {
+                    lacking
+                        .entry(&pointer[1..])
+                        .or_default()
+                        .insert(key.clone());
+                }
             }
             keys.insert(key);
             keys.extend(
@@ -268,6 +281,7 @@ impl<'w> Objects<'w> {
             problems,
             positions: positions::read(conn, &write.mirror.source, &Vec::from_iter(&keys)).await?,
             stored: HashMap::new(),
+            kept: HashMap::new(),
             moved: BTreeSet::new(),
             unwritten: BTreeMap::new(),
         };
@@ -275,6 +289,10 @@ impl<'w> Objects<'w> {
             .read_rows(conn, &Vec::from_iter(&compared))
             .await
             .step(STEP)?;
+        for (name, keys) in lacking {
+            let keys = Vec::from_iter(&keys);
+            objects.read_member(conn, name, &keys).await.step(STEP)?;
+        }
         Ok(objects)
     }
 
@@ -317,6 +335,34 @@ impl<'w> Objects<'w> {
                         .entry(key)
                         .and_modify(|stored| stored[index].push(row));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_member(
+        &mut self,
+        conn: &mut Conn<'_>,
+        name: &str,
+        keys: &[&ObjectKey],
+    ) -> Result<(), DbError> {
+        for group in groups(keys) {
+            let ObjectKey { kind, account, .. } = group[0];
+            let Some(&table) = self.tables_of(kind).first() else {
+                continue;
+            };
+            let ids = &ids_of(group);
+            let filter = RowFilter {
+                account,
+                column: "id",
+                ids,
+            };
+            for (id, value) in table.read_member(conn, filter, name).await? {
+                let key = ObjectKey {
+                    id,
+                    ..group[0].clone()
+                };
+                self.kept.entry(key).or_default()[name] = value;
             }
         }
         Ok(())

@@ -157,9 +157,11 @@ fn monthly_recurring_revenue_on_postgres() {
 
     // This discount was replaced, and no event has reported its deletion.
     let replaced = json!({ "source": { "coupon": "HALF" }, "subscription": "a_plain" });
-    account
-        .add("discount", "di_replaced", replaced)
-        .change("customer.discount.created", "di_replaced", json!({}));
+    account.add("discount", "di_replaced", replaced).change(
+        "customer.discount.created",
+        "di_replaced",
+        json!({}),
+    );
     drop(account);
     assert_eq!(
         answer(api, "Monthly recurring revenue"),

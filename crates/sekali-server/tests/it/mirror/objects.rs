@@ -9,7 +9,7 @@ use crate::support::{TestStore, assert_has, eventually, on_each_store};
 on_each_store! {
     the_server_fills_every_table_and_webhooks_keep_it_current;
     odd_values_cost_no_row;
-    a_read_brings_what_an_event_lacks: rule;
+    a_read_brings_what_an_event_lacks;
     connected_accounts_have_tables_of_their_own;
 }
 

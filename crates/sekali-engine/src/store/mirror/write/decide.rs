@@ -171,7 +171,8 @@ impl Objects<'_> {
     ) -> RowChange {
         let kind = &seen.kind;
         let current = self.current_object(key, kind);
-        let object = seen.completed_from(current.as_deref());
+        let kept = self.kept.remove(key);
+        let object = seen.completed_from(current.as_deref().or(kept.as_ref()));
 
         position.is_final = object.as_ref().is_some_and(|object| kind.is_final(object));
         position.address_hash = None;
