@@ -174,7 +174,8 @@ def prepare(sekali: str, database: str, events: int) -> None:
     init = [sekali, "init", "--preset=stripe", "--store=env:DATABASE_URL", "--mirror=customer,invoice"]
     subprocess.run(init, check=True, capture_output=True)
 
-    # The sync engine has no pause between its requests. The lag keeps the reads out of the webhooks' time.
+    # The sync engine has no pause between its requests.
+    # The lag keeps the reads out of the time of the webhooks.
     config = Path("sekali.toml").read_text()
     address = f'url = "http://127.0.0.1:{api.server_port}"\nread = {{ interval = "0s", lag = "15s" }}\n'
     listen = f'[server]\nlisten = "127.0.0.1:{port}"\ninternal_listen = "127.0.0.1:0"\n'
