@@ -31,7 +31,7 @@ declare -A names_of=(
     # These load or break a PostgreSQL server, and mostly wait for leases and timeouts.
     [faults]="nodes:: outages:: incidents:: table_locks:: queue:: load:: plans:: reconcile::balance::"
     [brokers]="own_store::lock:: redis nats rabbitmq sqs"
-    [guides]="in_php in_python in_node in_bash the_guide guide:: examples:: example_configurations switch::handlers::"
+    [guides]="in_php in_python in_node in_bash the_guide guide:: examples:: example_configurations switch::handlers:: switch::business:: storm::customers::"
     # All others.
     [postgres]=""
 )
