@@ -115,7 +115,7 @@ def everything_works_without_javascript(browser):
     assert listed_types(browser) == {"invoice.payment_failed"}
 
     navigate(browser, find(browser, "[data-seq]").click)
-    assert "stripe_invoices" in texts(browser, "[aria-label=Rows]")[0]
+    assert "went into the mirror" in find(browser, "main").text
     navigate(browser, browser.find_element(By.LINK_TEXT, "Show body").click)
     assert "amount_due" in find(browser, ".json").text
     find(browser, ".json details details > summary").click()
