@@ -125,7 +125,7 @@ def webhooks(sekali: str, product: Product, events: int) -> tuple[float, float]:
             wait_until(lambda: sql("select count(due_at) from webhook_mirror_rows") == "0")
             product.notes["reads"] = (
                 f"The {events:,} webhooks led to {Account.reads:,} reads of invoices, "
-                f"which took {time.monotonic() - Account.first_read_at:.0f} s after that."
+                f"which took another {time.monotonic() - Account.first_read_at:.0f} s."
             )
     finally:
         server.terminate()
@@ -175,7 +175,7 @@ def prepare(sekali: str, database: str, events: int) -> None:
     subprocess.run(init, check=True, capture_output=True)
 
     # The sync engine has no pause between its requests.
-    # The lag keeps the reads out of the time of the webhooks.
+    # The lag delays the reads of invoices until the webhooks have been timed.
     config = Path("sekali.toml").read_text()
     address = f'url = "http://127.0.0.1:{api.server_port}"\nread = {{ interval = "0s", lag = "15s" }}\n'
     listen = f'[server]\nlisten = "127.0.0.1:{port}"\ninternal_listen = "127.0.0.1:0"\n'
