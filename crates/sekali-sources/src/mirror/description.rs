@@ -77,6 +77,8 @@ pub struct KindDescription {
     pub types: Vec<String>,
     /// The event type that deletes it.
     pub deleted_type: Option<String>,
+    /// Whether an event that names another former id proves the deletion of that object.
+    pub is_replaceable: bool,
     /// The requests that list such objects.
     pub list: Vec<Call>,
     /// Set if it is listed once for each object of another kind. Names that kind.

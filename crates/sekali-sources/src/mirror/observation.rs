@@ -93,6 +93,8 @@ impl Mirror {
         let mut all = self.observe(kind, &account, object, Evidence::Event, interval)?;
         let own = &mut all[0];
         let object = own.object.as_deref()?;
+        let former_id = former.as_ref().and_then(|former| kind.id_of(former));
+        let replaced_id = former_id.filter(|id| kind.description.is_replaceable && *id != own.id);
         own.version.is_first = event_type.ends_with(".created");
         own.version.previous_digest = former.filter(Value::is_object).map(|former| {
             let mut before = object.clone();
@@ -105,6 +107,9 @@ impl Mirror {
                 own.lacks.push(format!("/{}", member.name));
             }
         }
+
+        let deleted = |id| Observation::deleted(kind, &account, id, Evidence::Event, interval);
+        all.extend(replaced_id.map(deleted));
         Some(all)
     }
 

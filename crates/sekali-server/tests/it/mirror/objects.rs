@@ -71,7 +71,7 @@ fn with_every_kind() -> Api {
     api
 }
 
-fn the_server_fills_every_table_and_webhooks_keep_it_current(store: &TestStore) {
+pub(crate) fn the_server_fills_every_table_and_webhooks_keep_it_current(store: &TestStore) {
     let shop = Mirrored::filled(store, with_every_kind(), "mirror = true");
     assert_eq!(shop.wrong_rows(), [""; 0]);
     assert_eq!(
@@ -194,6 +194,28 @@ fn a_read_brings_what_an_event_lacks(store: &TestStore) {
     shop.api.recover();
     shop.wait_until_exact();
     shop.wait_until_well();
+}
+
+#[test]
+fn a_discount_that_another_replaces_loses_its_row() {
+    let store = TestStore::sqlite();
+    let shop = Mirrored::filled(
+        &store,
+        Api::start(Provider::Stripe),
+        "mirror = ['discount']",
+    );
+    let mut account = shop.api.account();
+    account.add_many("discount", "di", 2);
+    let created = account.change("customer.discount.created", "di_1", json!({}));
+    let late = account.change("customer.discount.updated", "di_1", json!({}));
+    let mut switched = account.change("customer.discount.updated", "di_2", json!({}));
+    switched.json["data"]["previous_attributes"]["id"] = json!("di_1");
+    drop(account);
+
+    for event in [created, switched.moved(5), late] {
+        shop.deliver(&event);
+    }
+    assert_eq!(shop.settled("select id from stripe_discounts"), "di_2");
 }
 
 #[test]

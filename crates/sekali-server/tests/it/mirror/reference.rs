@@ -54,6 +54,9 @@ fn row(kind: &MirrorKind, table: &MirrorTable) -> [String; 5] {
             .iter()
             .map(|name| format!("`{name}`")),
     );
+    if description.is_replaceable {
+        proofs.push("an event that replaces it".to_owned());
+    }
     if description.lists_all {
         proofs.push(
             if kind.is_readable() {
