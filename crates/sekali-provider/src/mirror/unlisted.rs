@@ -9,6 +9,9 @@
 //! | is final, or its kind is not listed            | leaves it alone                              |
 //! | can be read                                    | reads it. With `lists_all`, a 404 deletes it |
 //! | cannot be read, and its kind has `lists_all`   | deletes it after a second list without it    |
+//!
+//! This starts from the positions, so it does not find a row whose object is recorded as deleted.
+//! Such a row exists only if a mirror's table was restored from a backup without Sekali's own.
 
 use std::collections::HashSet;
 use std::sync::Arc;

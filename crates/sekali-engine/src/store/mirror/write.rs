@@ -253,12 +253,17 @@ impl<'w> Objects<'w> {
         let mut lacking: BTreeMap<&str, BTreeSet<ObjectKey>> = BTreeMap::new();
         for seen in write.observations() {
             let key = ObjectKey::of(seen);
+            let owners = write.named_by(seen, &seen.kind.description.goes_with);
+            keys.extend(owners.map(|(_, owner)| owner));
+            keys.insert(key.clone());
+            if problems.contains_key(&*key.kind) {
+                continue;
+            }
+
             // An object without a table has no members but its parts.
             let needs_parts = seen.kind.table.is_none() && !seen.lacks.is_empty();
-            if problems.contains_key(&*key.kind) {
-                // Its tables cannot be read either.
-            } else if seen.evidence == Evidence::Read || needs_parts {
-                compared.insert(key.clone());
+            if seen.evidence == Evidence::Read || needs_parts {
+                compared.insert(key);
             } else {
                 for pointer in &seen.lacks {
                     lacking
@@ -267,12 +272,6 @@ impl<'w> Objects<'w> {
                         .insert(key.clone());
                 }
             }
-            keys.insert(key);
-            keys.extend(
-                write
-                    .named_by(seen, &seen.kind.description.goes_with)
-                    .map(|(_, key)| key),
-            );
         }
 
         let mut objects = Self {
