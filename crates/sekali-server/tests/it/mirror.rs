@@ -17,7 +17,7 @@ mod finance;
 mod handlers;
 mod histories;
 mod init;
-mod objects;
+pub(crate) mod objects;
 mod people;
 mod reference;
 mod tables;

@@ -56,6 +56,22 @@ fn transaction_pooling_works_and_leaves_nothing_for_other_clients() {
 
 #[test]
 #[ignore = "needs PgBouncer"]
+fn a_mirror_works_behind_transaction_pooling() {
+    let pooler = PgBouncer::start(
+        postgres::server(),
+        &[
+            TRANSACTIONS,
+            "default_pool_size = 4",
+            "server_round_robin = 1",
+        ],
+    );
+    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    crate::mirror::objects::the_server_fills_every_table_and_webhooks_keep_it_current(&store);
+    assert_nothing_leaked(&pooler, &store);
+}
+
+#[test]
+#[ignore = "needs PgBouncer"]
 fn tables_move_to_their_own_schema_and_the_search_path_does_not_leak() {
     let pooler = PgBouncer::start(
         postgres::server(),

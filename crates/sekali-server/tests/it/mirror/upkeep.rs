@@ -140,6 +140,30 @@ fn the_first_lost_event_of_a_type_is_filled_in() {
 }
 
 #[test]
+fn a_restored_backup_catches_up() {
+    let store = TestStore::sqlite();
+    let api = stripe_with_customers(2);
+    api.account()
+        .add("price", "price_1", json!({ "active": true }));
+    let keys = format!("mirror = ['customer', 'price']\n{CHECK_OF_LOG}");
+    let mut shop = Mirrored::filled(&store, api, &keys);
+    shop.announce("customer.updated", "cus_1", json!({ "name": "second" }));
+    shop.wait_until_well();
+    shop.succeeds("backup copy.db");
+
+    shop.announce("customer.updated", "cus_2", json!({ "name": "second" }));
+    let deletion = shop.api.account().delete("price.deleted", "price_1");
+    shop.deliver(&deletion);
+    shop.shop.server.kill9();
+    shop.succeeds("restore copy.db");
+    assert_eq!(shop.count("stripe_prices"), 1);
+
+    shop.shop.server.restart();
+    shop.wait_until_exact();
+    shop.wait_until_well();
+}
+
+#[test]
 fn a_kind_that_the_key_may_not_read_is_named_and_tried_alone() {
     let store = TestStore::sqlite();
     let api = stripe_with_customers(2);

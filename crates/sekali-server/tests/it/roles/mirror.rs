@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::{RoleDatabase, configured, ran};
 use crate::mirror::{Api, Provider, with_secrets};
+use crate::released::released;
 use crate::support::{assert_has, eventually};
 
 fn keeps_receiving_until_migrate_has_created_the_tables(db: &RoleDatabase) {
@@ -55,6 +56,27 @@ fn keeps_receiving_until_migrate_has_created_the_tables(db: &RoleDatabase) {
         db.ask(&db.reader, "select data from stripe_customers")
             .is_err()
     );
+}
+
+/// Gives the database the tables that the SQL of 0.1.5 creates, with a row that an effect wrote.
+fn with_generated_tables(db: RoleDatabase) -> RoleDatabase {
+    db.owned(&released("0.1.5", &format!("mirror/{}.sql", db.kind)));
+    db.owned("insert into stripe_customers (id, data) values ('cus_ann', '{}')");
+    db
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn migrate_takes_generated_tables_over_for_the_receiver_on_postgres() {
+    let db = with_generated_tables(RoleDatabase::postgres());
+    keeps_receiving_until_migrate_has_created_the_tables(&db);
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn migrate_takes_generated_tables_over_for_the_receiver_on_mariadb() {
+    let db = with_generated_tables(RoleDatabase::mysql(Flavor::MariaDb));
+    keeps_receiving_until_migrate_has_created_the_tables(&db);
 }
 
 #[test]
