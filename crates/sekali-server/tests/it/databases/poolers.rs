@@ -23,6 +23,20 @@ fn behind(pooler: &PgBouncer, settings: &str) -> TestStore {
     store
 }
 
+/// Starts a pooler that gives each transaction the next of four sessions.
+fn behind_transaction_pooler() -> (PgBouncer, TestStore) {
+    let pooler = PgBouncer::start(
+        postgres::server(),
+        &[
+            TRANSACTIONS,
+            "default_pool_size = 4",
+            "server_round_robin = 1",
+        ],
+    );
+    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    (pooler, store)
+}
+
 fn assert_nothing_leaked(pooler: &PgBouncer, store: &TestStore) {
     for _ in 0..4 {
         // PgBouncer refuses the option with which a test's client finds Sekali's schema.
@@ -41,15 +55,7 @@ fn session_pooling_needs_no_setting() {
 #[test]
 #[ignore = "needs PgBouncer"]
 fn transaction_pooling_works_and_leaves_nothing_for_other_clients() {
-    let pooler = PgBouncer::start(
-        postgres::server(),
-        &[
-            TRANSACTIONS,
-            "default_pool_size = 4",
-            "server_round_robin = 1",
-        ],
-    );
-    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    let (pooler, store) = behind_transaction_pooler();
     the_examples_work(&store);
     assert_nothing_leaked(&pooler, &store);
 }
@@ -57,15 +63,7 @@ fn transaction_pooling_works_and_leaves_nothing_for_other_clients() {
 #[test]
 #[ignore = "needs PgBouncer"]
 fn a_mirror_works_behind_transaction_pooling() {
-    let pooler = PgBouncer::start(
-        postgres::server(),
-        &[
-            TRANSACTIONS,
-            "default_pool_size = 4",
-            "server_round_robin = 1",
-        ],
-    );
-    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    let (pooler, store) = behind_transaction_pooler();
     crate::mirror::objects::the_server_fills_every_table_and_webhooks_keep_it_current(&store);
     assert_nothing_leaked(&pooler, &store);
 }
@@ -73,15 +71,7 @@ fn a_mirror_works_behind_transaction_pooling() {
 #[test]
 #[ignore = "needs PgBouncer"]
 fn tables_move_to_their_own_schema_and_the_search_path_does_not_leak() {
-    let pooler = PgBouncer::start(
-        postgres::server(),
-        &[
-            TRANSACTIONS,
-            "default_pool_size = 4",
-            "server_round_robin = 1",
-        ],
-    );
-    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    let (pooler, store) = behind_transaction_pooler();
     super::schemas::moves_there_and_back(&store);
     assert_nothing_leaked(&pooler, &store);
 }
