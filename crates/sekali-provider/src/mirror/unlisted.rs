@@ -10,8 +10,8 @@
 //! | can be read                                    | reads it. With `lists_all`, a 404 deletes it |
 //! | cannot be read, and its kind has `lists_all`   | deletes it after a second list without it    |
 //!
-//! This starts from the positions, so it does not find a row whose object is recorded as deleted.
-//! Such a row exists only if a mirror's table was restored from a backup without Sekali's own.
+//! It skips the objects that Sekali has recorded as deleted. So if a mirror's table is restored
+//! from a backup, and Sekali's own tables are not, the rows of those objects stay.
 
 use std::collections::HashSet;
 use std::sync::Arc;

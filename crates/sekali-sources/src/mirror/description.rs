@@ -77,7 +77,8 @@ pub struct KindDescription {
     pub types: Vec<String>,
     /// The event type that deletes it.
     pub deleted_type: Option<String>,
-    /// Whether an event that names another former id proves the deletion of that object.
+    /// Whether an update can replace an object with one that has a new id.
+    /// The event then has the old id among its former values, and deletes that id's row.
     pub is_replaceable: bool,
     /// The requests that list such objects.
     pub list: Vec<Call>,
