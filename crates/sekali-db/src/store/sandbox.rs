@@ -114,30 +114,34 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Remembers the present state for [`Self::rewind`].
-    pub async fn mark(&self) -> Result<()> {
+    /// Remembers the present state for [`Self::rewind`]. The marks are a stack: the first has the
+    /// depth 0, and each further one the next depth.
+    pub async fn mark(&self, depth: usize) -> Result<()> {
         const STEP: &str = "remember the state of the test database";
         let mut session = self.session.enter(STEP).await?;
         let SandboxSession { db, undo, .. } = &mut *session;
+        let mark = |next_step| format!("savepoint sekali_mark_{depth}; {next_step}");
         match undo {
-            UndoSteps::Sqlite(copies) => copies.mark(db),
-            UndoSteps::Postgres(_) => db.script(postgres::MARK).await,
-            UndoSteps::MySql(_) => db.script(mysql::MARK).await,
+            UndoSteps::Sqlite(copies) => copies.mark(db, depth),
+            UndoSteps::Postgres(_) => db.script(&mark(postgres::NEXT_STEP)).await,
+            UndoSteps::MySql(_) => db.script(&mark(mysql::NEXT_STEP)).await,
         }
         .step(STEP)?;
         session.is_busy = false;
         Ok(())
     }
 
-    /// Returns to the state that was marked. On a server, sequences keep counting.
-    pub async fn rewind(&self) -> Result<()> {
+    /// Returns to a state that was marked, and forgets the deeper marks.
+    /// On a server, sequences keep counting.
+    pub async fn rewind(&self, depth: usize) -> Result<()> {
         const STEP: &str = "undo the changes to the test database";
         let mut session = self.session.enter(STEP).await?;
         let SandboxSession { db, undo, .. } = &mut *session;
+        let rewind = |next_step| format!("rollback to savepoint sekali_mark_{depth}; {next_step}");
         match undo {
-            UndoSteps::Sqlite(copies) => copies.rewind(db),
-            UndoSteps::Postgres(_) => db.script(postgres::REWIND).await,
-            UndoSteps::MySql(_) => db.script(mysql::REWIND).await,
+            UndoSteps::Sqlite(copies) => copies.rewind(db, depth),
+            UndoSteps::Postgres(_) => db.script(&rewind(postgres::NEXT_STEP)).await,
+            UndoSteps::MySql(_) => db.script(&rewind(mysql::NEXT_STEP)).await,
         }
         .step(STEP)?;
         session.is_busy = false;

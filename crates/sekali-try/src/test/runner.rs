@@ -62,6 +62,14 @@ pub(super) struct OrderResult {
     pub(super) messages: Vec<CapturedMessage>,
 }
 
+/// The deliveries of an order so far.
+#[derive(Clone, Default)]
+struct RunSoFar {
+    deliveries: Vec<DeliveryOutcome>,
+    /// For each event's number in the inbox, its index in `deliveries`.
+    stored: BTreeMap<i64, usize>,
+}
+
 /// The outcome of one delivery of an event.
 #[derive(Clone, Debug)]
 pub(super) struct DeliveryOutcome {
@@ -189,7 +197,7 @@ impl<'s> Runner<'s> {
             self.filled.check(sandbox, &self.untouched, name).await?;
         }
 
-        sandbox.mark().await?;
+        sandbox.mark(0).await?;
         self.watched = self.filled.others(sandbox).await?;
         self.before = Arc::new(tables::read(sandbox, &self.watched).await?);
         Ok(())
@@ -197,7 +205,7 @@ impl<'s> Runner<'s> {
 
     /// Runs an order from the start.
     pub(super) async fn run(&self, order: &[usize]) -> anyhow::Result<OrderResult> {
-        self.rewind().await?;
+        self.rewind(0).await?;
         self.deliver(order, &self.subject.source, &self.options)
             .await
     }
@@ -224,12 +232,55 @@ impl<'s> Runner<'s> {
         self.deliver(further, &source, &options).await
     }
 
-    async fn rewind(&self) -> anyhow::Result<()> {
+    /// Runs orders that share many of their beginnings, and delivers each beginning only once.
+    /// `on_order` is called before each order.
+    ///
+    /// Example: after `a b c`, the order `a c b` goes on from the state after `a`.
+    /// The 720 orders of six events thus take 1,956 deliveries instead of 4,320.
+    pub(super) async fn run_together(
+        &self,
+        orders: &[DeliveryOrder],
+        mut on_order: impl FnMut(),
+    ) -> anyhow::Result<BTreeMap<DeliveryOrder, OrderResult>> {
+        let mut results = BTreeMap::new();
+        // The state after each number of deliveries of the previous order, as far as it is marked.
+        let mut marked = vec![RunSoFar::default()];
+        let mut previous: &[usize] = &[];
+
+        for order in BTreeSet::from_iter(orders) {
+            on_order();
+            let shared = order
+                .iter()
+                .zip(previous)
+                .take_while(|(one, other)| one == other);
+            marked.truncate(shared.count() + 1);
+            let start = marked.len() - 1;
+            self.rewind(start).await?;
+
+            let engine = Stepper::new(self.sandbox.store(), &self.options);
+            let mut run = marked[start].clone();
+            for (place, index) in order.iter().enumerate().skip(start) {
+                self.deliver_one(&engine, *index, &self.subject.source, &mut run)
+                    .await?;
+                // With one event left, no other order begins like this.
+                if order.len() - place > 2 {
+                    self.sandbox.mark(place + 1).await?;
+                    marked.push(run.clone());
+                }
+            }
+            results.insert(order.clone(), self.finish(&engine, order, run).await?);
+            previous = order;
+        }
+        Ok(results)
+    }
+
+    /// Returns to the state that was marked after this many deliveries.
+    async fn rewind(&self, deliveries: usize) -> anyhow::Result<()> {
         // Calls to SQLite never yield, so yield here to let the command notice a signal.
         tokio::task::yield_now().await;
-        self.sandbox.rewind().await?;
+        self.sandbox.rewind(deliveries).await?;
         let clock = &self.options.clock;
-        clock.advance(self.arrival_ms - clock.now_ms());
+        clock.advance(self.arrival_ms + i64::try_from(deliveries)? - clock.now_ms());
         Ok(())
     }
 
@@ -239,30 +290,52 @@ impl<'s> Runner<'s> {
         source: &Source,
         options: &EngineOptions,
     ) -> anyhow::Result<OrderResult> {
-        let clock = &options.clock;
         let engine = Stepper::new(self.sandbox.store(), options);
-
-        let mut deliveries = Vec::new();
-        let mut stored = BTreeMap::new();
+        let mut run = RunSoFar::default();
         for index in order {
-            clock.advance(1);
-            let delivery = self.delivery(*index, source, clock);
-            for receipt in engine.deliver(vec![delivery]).await? {
-                if receipt.outcome == Outcome::Accepted
-                    && let Some(seq) = receipt.seq
-                {
-                    stored.insert(seq, deliveries.len());
-                }
-                deliveries.push(DeliveryOutcome {
-                    event: *index,
-                    outcome: receipt.outcome,
-                    result: None,
-                    has_waited_for_row: false,
-                });
-            }
+            self.deliver_one(&engine, *index, source, &mut run).await?;
         }
+        self.finish(&engine, order, run).await
+    }
 
-        self.finish_waits(&engine, &stored, &mut deliveries).await?;
+    async fn deliver_one(
+        &self,
+        engine: &Stepper,
+        index: usize,
+        source: &Source,
+        run: &mut RunSoFar,
+    ) -> anyhow::Result<()> {
+        let clock = &self.options.clock;
+        clock.advance(1);
+        let delivery = self.delivery(index, source, clock);
+
+        for receipt in engine.deliver(vec![delivery]).await? {
+            if receipt.outcome == Outcome::Accepted
+                && let Some(seq) = receipt.seq
+            {
+                run.stored.insert(seq, run.deliveries.len());
+            }
+            run.deliveries.push(DeliveryOutcome {
+                event: index,
+                outcome: receipt.outcome,
+                result: None,
+                has_waited_for_row: false,
+            });
+        }
+        Ok(())
+    }
+
+    /// Lets the waits of an order end, and reads its result.
+    async fn finish(
+        &self,
+        engine: &Stepper,
+        order: &[usize],
+        RunSoFar {
+            mut deliveries,
+            stored,
+        }: RunSoFar,
+    ) -> anyhow::Result<OrderResult> {
+        self.finish_waits(engine, &stored, &mut deliveries).await?;
         let mut after = tables::read(self.sandbox, &self.watched).await?;
         let messages = self.messages(&stored, &deliveries).await?;
         if !messages.is_empty() {
@@ -287,7 +360,7 @@ impl<'s> Runner<'s> {
             .check(self.sandbox, &self.untouched, writer)
             .await?;
 
-        self.sandbox.rewind().await?;
+        self.sandbox.rewind(0).await?;
         for (name, table) in tables::read(self.sandbox, &self.watched).await? {
             let before = self
                 .before
@@ -324,8 +397,6 @@ impl<'s> Runner<'s> {
 
     /// Advances the clock until no event is pending, or the pending events have outlasted every
     /// timeout.
-    ///
-    /// `stored` maps each event's number in the inbox to its index in `deliveries`.
     async fn finish_waits(
         &self,
         engine: &Stepper,

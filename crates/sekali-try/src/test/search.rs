@@ -161,6 +161,16 @@ impl<'s> OrderSearch<'s> {
             search.compare(&run, true).await?;
         }
 
+        // Every order of a few events is run ahead, which is quicker than one by one.
+        let mut ran_ahead = BTreeMap::new();
+        if shares_beginnings(orders) {
+            let runs = search
+                .runner
+                .run_together(&orders[1..], || progress.step("orders"));
+            ran_ahead = runs.await?;
+            search.runner.check_last_run().await?;
+        }
+
         let mut ran = 1;
         let mut differing = 0;
         let mut other_messages = None::<Arc<OrderResult>>;
@@ -170,12 +180,17 @@ impl<'s> OrderSearch<'s> {
             if search.pairs.len() >= MAX_PAIRS {
                 break;
             }
-            progress.step("orders");
-            let run = Arc::new(search.runner.run(order).await?);
             ran += 1;
-            if ran == orders.len() {
-                search.runner.check_last_run().await?;
-            }
+            let run = if let Some(run) = ran_ahead.remove(order) {
+                Arc::new(run)
+            } else {
+                progress.step("orders");
+                let run = search.runner.run(order).await?;
+                if ran == orders.len() {
+                    search.runner.check_last_run().await?;
+                }
+                Arc::new(run)
+            };
 
             note_losses(&mut search.losses, &run);
             if search.compare(&run, false).await? {
@@ -424,6 +439,11 @@ impl<'s> OrderSearch<'s> {
     }
 }
 
+/// Returns whether the orders are short and many, so that most begin like others.
+fn shares_beginnings(orders: &[DeliveryOrder]) -> bool {
+    orders[0].len() <= MAX_EXHAUSTIVE && orders.len() >= MANY_ORDERS
+}
+
 /// Prints how long the orders will take, if there are many.
 ///
 /// It times an extra run, because the first run also prepares every statement and so takes longer.
@@ -435,9 +455,14 @@ async fn announce(runner: &Runner<'_>, orders: &[DeliveryOrder]) -> anyhow::Resu
 
     let began = Instant::now();
     runner.run(&orders[len / 2]).await?;
+    let whole_runs = if shares_beginnings(orders) {
+        len / 2
+    } else {
+        len
+    };
     let took = began
         .elapsed()
-        .saturating_mul(len.try_into().unwrap_or(u32::MAX));
+        .saturating_mul(whole_runs.try_into().unwrap_or(u32::MAX));
 
     let seconds = took.as_secs() + 1;
     output::note(&format!(

@@ -26,8 +26,7 @@ macro_rules! next_step {
     };
 }
 
-pub(super) const MARK: &str = concat!("savepoint sekali_mark; ", next_step!());
-pub(super) const REWIND: &str = concat!("rollback to savepoint sekali_mark; ", next_step!());
+pub(super) const NEXT_STEP: &str = next_step!();
 pub(super) const BOUNDARIES: BoundaryStatements<'static> = BoundaryStatements {
     begin: None,
     commit: next_step!(),

@@ -15,8 +15,7 @@ use crate::settings::OtherTables;
 use crate::tables::setup::Setup;
 use crate::transaction::Transaction as _;
 
-pub(super) const MARK: &str = "savepoint sekali_mark; savepoint sekali_step";
-pub(super) const REWIND: &str = "rollback to savepoint sekali_mark; savepoint sekali_step";
+pub(super) const NEXT_STEP: &str = "savepoint sekali_step";
 const RELEASE: &str = "release savepoint sekali_step; savepoint sekali_step";
 const SET_PATH: &str = "set the search path";
 
@@ -75,7 +74,7 @@ impl PostgresOuterTransaction {
             self.migrate(db).await?;
         }
 
-        db.script("savepoint sekali_step").await.step(STEP)?;
+        db.script(NEXT_STEP).await.step(STEP)?;
         let setup = setup.unwrap_or_default();
         self.script(db, setup).await.step(Setup::STEP)
     }

@@ -27,7 +27,7 @@ pub(super) struct DatabaseCopies {
     path: PathBuf,
     /// The file with Sekali's tables. Copying it is cheaper than migrating again.
     migrated: Option<Connection>,
-    marked: Option<Connection>,
+    marked: Vec<Connection>,
 }
 
 impl DatabaseCopies {
@@ -38,7 +38,7 @@ impl DatabaseCopies {
         let copies = Self {
             path: path.to_owned(),
             migrated: None,
-            marked: None,
+            marked: Vec::new(),
         };
         Ok((DirectConnection::new(driver), copies))
     }
@@ -65,13 +65,15 @@ impl DatabaseCopies {
         db.script(setup).await.step(Setup::STEP)
     }
 
-    pub(super) fn mark(&mut self, db: &mut DirectConnection) -> Result<(), DbError> {
-        self.marked = Some(in_memory(db.conn().sqlite().ok_or(DbError::OtherStore)?)?);
+    pub(super) fn mark(&mut self, db: &mut DirectConnection, depth: usize) -> Result<(), DbError> {
+        let marked = in_memory(db.conn().sqlite().ok_or(DbError::OtherStore)?)?;
+        self.marked.truncate(depth);
+        self.marked.push(marked);
         Ok(())
     }
 
-    pub(super) fn rewind(&self, db: &mut DirectConnection) -> Result<(), DbError> {
-        let marked = self.marked.as_ref().ok_or(DbError::Gone)?;
+    pub(super) fn rewind(&self, db: &mut DirectConnection, depth: usize) -> Result<(), DbError> {
+        let marked = self.marked.get(depth).ok_or(DbError::Gone)?;
         copy(marked, db.conn().sqlite().ok_or(DbError::OtherStore)?)
     }
 }
