@@ -146,7 +146,10 @@ macro_rules! is_newest_state {
 }
 
 /// Selects a batch of payloads. Like the queries below, it has the columns `row_id`, `at_ms`,
-/// `is_deletable` and `source`.
+/// `is_deletable` and `source`. The last parameter is the limit, and all others are the cursor.
+///
+/// Both sides of the join need the cursor. Otherwise PostgreSQL merges the inbox from its first row
+/// for each batch.
 const PAYLOADS: &str = concat!(
     "select p.seq as row_id, i.received_at as at_ms, \
     i.processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
@@ -154,7 +157,7 @@ const PAYLOADS: &str = concat!(
     and o.processing_status not in ('processed', 'discarded')) and not ",
     is_newest_state!(),
     " as is_deletable, i.source \
-    from webhook_payloads p join webhook_inbox i on i.seq = p.seq where p.seq > ? order by p.seq limit ?"
+    from webhook_payloads p join webhook_inbox i on i.seq = p.seq where p.seq > ? and i.seq > ? order by p.seq limit ?"
 );
 
 const KEYS: &str = "select seq as row_id, received_at as at_ms, \
@@ -333,7 +336,8 @@ impl Prune {
             }
         };
 
-        let values: [Value<'_>; 2] = [scan.at.into(), self.batch_len.into()];
+        let mut values = vec![Value::Int(scan.at); batch.matches('?').count() - 1];
+        values.push(self.batch_len.into());
         let rows = conn
             .query(batch, &values, |row| {
                 let source: Option<String> = row.get("source")?;

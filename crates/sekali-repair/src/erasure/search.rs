@@ -17,12 +17,15 @@ use super::plan::{EventToErase, entity_of, is_absent_or_masked};
 
 const STEP: &str = "search for a text";
 
-/// How many rows one query reads.
-const PAGE_LEN: usize = 200;
+/// How many rows one query reads, if they may have large bodies.
+const BODIES_PER_PAGE: usize = 200;
+/// How many rows one query reads, if they have only short texts.
+const TEXTS_PER_PAGE: usize = 2_000;
 
 /// A table that has content of events.
 struct ContentTable {
-    /// The `from` clause, which names the table `t`.
+    /// The `from` clause, which names the table `t`. It has no join, because PostgreSQL would read
+    /// the other table from its first row for each page.
     from: &'static str,
     id: &'static str,
     /// The event's number.
@@ -40,11 +43,12 @@ const NO_BODY: &str = "null as body";
 /// person's.
 static CONTENT_TABLES: [ContentTable; 6] = [
     ContentTable {
-        from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
+        from: "webhook_payloads t",
         id: "seq",
         seq: "t.seq",
         texts: &["headers", "context"],
-        body: "t.body, t.encoding, t.raw_bytes, i.payload_hash",
+        body: "t.body, t.encoding, t.raw_bytes, \
+            (select i.payload_hash from webhook_inbox i where i.seq = t.seq) as payload_hash",
     },
     ContentTable {
         from: "(select seq, event_id, entity_id, customer_id, source_url, producer, response, case when processing_status \
@@ -84,9 +88,9 @@ static CONTENT_TABLES: [ContentTable; 6] = [
         body: "t.body, null as encoding, null as payload_hash",
     },
     ContentTable {
-        from: "webhook_outbox_attempts t join webhook_outbox o on o.seq = t.message_seq",
+        from: "webhook_outbox_attempts t",
         id: "id",
-        seq: "o.inbox_seq",
+        seq: "coalesce((select o.inbox_seq from webhook_outbox o where o.seq = t.message_seq), 0)",
         texts: &["message"],
         body: NO_BODY,
     },
@@ -237,8 +241,13 @@ impl Transaction for SearchPage {
             texts,
             body,
         } = self.table;
+        let page_len = if *body == NO_BODY {
+            TEXTS_PER_PAGE
+        } else {
+            BODIES_PER_PAGE
+        };
         let sql = format!(
-            "select t.{id} as row_id, {seq} as event_seq, t.{}, {body} from {from} where t.{id} > ? order by t.{id} limit {PAGE_LEN}",
+            "select t.{id} as row_id, {seq} as event_seq, t.{}, {body} from {from} where t.{id} > ? order by t.{id} limit {page_len}",
             texts.join(", t.")
         );
 
