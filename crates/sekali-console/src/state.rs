@@ -1,10 +1,11 @@
 //! The state behind every console and API request. Other modules add its methods, by subject.
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use sekali_db::Store;
 use sekali_engine::engine::Engine;
+use sekali_engine::store::OutcomeCounter;
 use sekali_sources::outbox::Destination;
 use sekali_sources::{SourceDefinition, Sources};
 use sekali_status::health::HealthSettings;
@@ -15,6 +16,9 @@ use tokio::sync::Semaphore;
 /// The most failed logins that wait out their one-second delay at once.
 /// Any further one is refused immediately.
 const MAX_FAILED_LOGINS: usize = 4;
+
+/// The most retries and replays whose counts are kept.
+const MAX_COUNTERS: usize = 200;
 
 /// What the console and the API need from the configuration.
 #[derive(Clone, Debug)]
@@ -41,7 +45,11 @@ pub(super) struct ConsoleState {
     pub(super) failed_logins: Semaphore,
     /// The idempotency keys of multi-transaction requests that are running.
     pub(super) in_flight: Mutex<HashSet<String>>,
+    /// What pages have counted of retries and replays so far, so that a refresh need not start over.
+    counters: Mutex<HashMap<String, SharedCounter>>,
 }
+
+type SharedCounter = Arc<tokio::sync::Mutex<OutcomeCounter>>;
 
 impl ConsoleState {
     /// Creates the state for one configuration.
@@ -59,7 +67,17 @@ impl ConsoleState {
             settings,
             failed_logins: Semaphore::new(MAX_FAILED_LOGINS),
             in_flight: Mutex::default(),
+            counters: Mutex::default(),
         }
+    }
+
+    /// Returns the counter of the retry or replay with this name.
+    pub(super) fn counter(&self, name: &str) -> SharedCounter {
+        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        if counters.len() >= MAX_COUNTERS && !counters.contains_key(name) {
+            counters.clear();
+        }
+        counters.entry(name.to_owned()).or_default().clone()
     }
 
     /// Returns whether any source forwards its events to an application.

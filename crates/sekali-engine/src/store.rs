@@ -128,7 +128,7 @@ pub use rejected::KeepRejected;
 pub use renamed::check_renamed;
 pub(crate) use replayed::RunningReplay;
 pub use replays::{
-    BulkOutcome, ChangeReplay, ChooseReplayed, ListReplays, ReadOutcome, ReadReplayOutcome,
+    BulkOutcome, ChangeReplay, ChooseReplayed, ListReplays, NotedAction, OutcomeCounter,
     ReplayRow, ReplayScope,
 };
 pub(crate) use replays::{

@@ -12,7 +12,7 @@ use sekali_engine::admit::identify::restore;
 use sekali_engine::admit::readmit::{ReadmissionResult, Readmit};
 use sekali_engine::queue::time_to_notice;
 use sekali_engine::store::replays::ReplayNamed;
-use sekali_engine::store::{ChangeReplay, ChooseReplayed, ReadOutcome, ReplayScope, VariantRow};
+use sekali_engine::store::{ChangeReplay, ChooseReplayed, NotedAction, ReplayScope, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
 use sekali_sources::app::FORWARD;
@@ -48,7 +48,7 @@ pub async fn replay_event(
     store: &Store,
     actor: &Actor,
     choose: ChooseReplayed,
-) -> Result<ReadOutcome> {
+) -> Result<NotedAction> {
     let action = match choose.scope {
         ReplayScope::Failed => "event.redrive",
         _ => "event.replay",
@@ -66,7 +66,7 @@ pub async fn replay_event(
     };
     let since_ms = store.read(ReadClock).await?;
     let count = actor.commit(store, action, &subject, change).await?;
-    Ok(ReadOutcome {
+    Ok(NotedAction {
         label,
         is_of_messages: false,
         since_ms,

@@ -8,7 +8,7 @@ use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction};
 use sekali_engine::store::attempts::insert_attempts;
-use sekali_engine::store::{FindRedrivable, ReadOutcome, Redrive, operator_attempt};
+use sekali_engine::store::{FindRedrivable, NotedAction, Redrive, operator_attempt};
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::shell_word;
 use sekali_status::is_replaced;
@@ -63,8 +63,8 @@ impl RetryReceipt {
     }
 
     /// Returns the query for the retry's outcome.
-    pub fn outcome(&self) -> ReadOutcome {
-        ReadOutcome {
+    pub fn outcome(&self) -> NotedAction {
+        NotedAction {
             label: self.label(),
             is_of_messages: self.destination.is_some(),
             since_ms: self.since,

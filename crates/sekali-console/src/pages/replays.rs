@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali_engine::store::{ListReplays, ReadReplayOutcome, ReplayRow, ReplayScope};
+use sekali_engine::store::{ListReplays, ReplayRow, ReplayScope};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::{counted, or_dash, time, url_encode};
 use sekali_repair::actions;
@@ -111,11 +111,9 @@ async fn progress<'r>(
     console: &ConsoleState,
     replay: &'r ReplayRow,
 ) -> Result<ActionProgress<'r>, Problem> {
+    let mut counter = console.counter(&replay.id).lock_owned().await;
     Ok(ActionProgress {
-        outcome: console
-            .store
-            .read(ReadReplayOutcome(replay.clone()))
-            .await?,
+        outcome: counter.of_replay(&console.store, replay).await?,
         stage: match replay.status {
             ReplayStatus::Running => ActionStage::Queueing,
             ReplayStatus::Paused => ActionStage::Paused,

@@ -220,8 +220,10 @@ pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Part
 async fn render_outcome(console: &ConsoleState, request: &Parts) -> PageResult {
     let receipt: RetryReceipt = read(query(request))?;
     let destination = receipt.destination.as_deref();
+    let action = receipt.outcome();
+    let mut counter = console.counter(&action.label).lock_owned().await;
     let progress = ActionProgress {
-        outcome: console.store.read(receipt.outcome()).await?,
+        outcome: counter.of_action(&console.store, &action).await?,
         stage: ActionStage::Queued,
         total: receipt.count.into(),
         destination,

@@ -147,6 +147,22 @@ impl Conn<'_> {
         }
     }
 
+    /// Returns a list of matches for each input row. The matches of a row are in no order.
+    pub async fn select_each<T: Send>(
+        &mut self,
+        select: &Select,
+        rows: &ValueRows<'_>,
+        mut map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
+    ) -> Result<Vec<Vec<T>>, DbError> {
+        let mut matches = Vec::from_iter(rows.iter().map(|_| Vec::new()));
+        let keep = |index: usize, row: &NamedRow<'_>| {
+            matches[index].push(map(row)?);
+            Ok(())
+        };
+        self.select_all(select, rows, keep).await?;
+        Ok(matches)
+    }
+
     /// Selects the matches of each input row. `map` also receives the index of the input row.
     pub async fn select_all<T: Send>(
         &mut self,

@@ -19,11 +19,13 @@ use super::redrive::operator_attempt;
 use super::scan::EventFilter;
 
 mod choice;
+mod counter;
 mod history;
 mod outcome;
 
 pub use choice::{ChooseReplayed, EffectRun, EventChoice, Omission, ReplayNamed, ReplayScope};
-pub use outcome::{BulkOutcome, ReadOutcome};
+pub use counter::OutcomeCounter;
+pub use outcome::{BulkOutcome, NotedAction};
 
 /// A replay and its progress.
 #[derive(Clone, Debug, Serialize)]
@@ -121,35 +123,6 @@ impl ReplayRow {
     pub(crate) fn note(&self) -> String {
         let (label, name) = (self.label(), &self.started_by);
         storable(&format!("{label}{name}: {}", self.reason))
-    }
-}
-
-/// Reads what has become of a replay's events so far.
-#[derive(Clone, Debug)]
-pub struct ReadReplayOutcome(pub ReplayRow);
-
-impl Transaction for ReadReplayOutcome {
-    type Output = BulkOutcome;
-    const STEP: &'static str = ReadOutcome::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<BulkOutcome> {
-        let Self(replay) = self;
-        if let Some(stored) = &replay.outcome {
-            return Ok(stored.clone());
-        }
-
-        let read = ReadOutcome {
-            label: replay.label(),
-            is_of_messages: false,
-            since_ms: replay.started_at,
-            until_ms: replay.ended_at.unwrap_or(replay.due_at),
-            count: replay.replayed,
-        };
-        let mut outcome = read.run(conn).await?;
-        if replay.status == ReplayStatus::Cancelled {
-            outcome.cancelled += (replay.total - replay.replayed - replay.passed_over).max(0);
-        }
-        Ok(outcome)
     }
 }
 

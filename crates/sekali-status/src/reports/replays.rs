@@ -3,7 +3,7 @@
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::replays::SELECT_REPLAYS;
-use sekali_engine::store::{BulkOutcome, ReadReplayOutcome, ReplayRow};
+use sekali_engine::store::{BulkOutcome, OutcomeCounter, ReplayRow};
 
 /// Lists one page of replays, the newest first.
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ impl Transaction for ShowReplay {
 /// Sets the outcome of a replay whose events have all ended, if no worker has stored it yet.
 pub async fn fill_outcome(store: &Store, replay: &mut ReplayRow) -> Result<()> {
     if replay.ended_at.is_some() && replay.outcome.is_none() {
-        let outcome = store.read(ReadReplayOutcome(replay.clone())).await?;
+        let outcome = OutcomeCounter::default().of_replay(store, replay).await?;
         replay.outcome = Some(outcome).filter(BulkOutcome::is_final);
     }
     Ok(())

@@ -158,7 +158,8 @@ async fn the_note_of_a_retry_is_no_attempt_to_send() {
     let sends = rig.story("e").await.sends;
     let attempts: Vec<i64> = sends.iter().map(|send| send.attempt).collect();
     assert_eq!(attempts, [1, 2, 3, 1, 2, 3]);
-    let outcome = store.read(receipt.outcome()).await.unwrap();
+    let mut counter = sekali_engine::store::OutcomeCounter::default();
+    let outcome = counter.of_action(store, &receipt.outcome()).await.unwrap();
     assert_eq!((outcome.failed, outcome.unknown), (1, 0));
 
     store.write(Erase { seq }).await.unwrap();

@@ -23,8 +23,8 @@ use crate::apply::worker::Worker;
 use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned_messages};
 use crate::queue::wake::WakeSignal;
 use crate::store::{
-    ChangeReplay, ChooseReplayed, ListEndingReplays, ListReplays, NextEvents, ReadPast,
-    ReadReplayOutcome, ReplayProgress, ReplayRow, StoreOutcome, UnleasedEvent, advance_replay,
+    ChangeReplay, ChooseReplayed, ListEndingReplays, ListReplays, NextEvents, OutcomeCounter,
+    ReadPast, ReplayProgress, ReplayRow, StoreOutcome, UnleasedEvent, advance_replay,
     count_replayed, deliver_again,
 };
 
@@ -98,31 +98,37 @@ impl Worker {
     /// Stores the outcome of each replay whose events have all ended.
     /// Returns the time until it has to look at one of the others again.
     ///
-    /// `next_looks` has that time for each of those, by the replay's id.
-    async fn store_outcomes(&self, next_looks: &mut HashMap<String, Instant>) -> Result<Duration> {
+    /// `next_looks` has that time and the count so far for each of those, by the replay's id.
+    async fn store_outcomes(
+        &self,
+        next_looks: &mut HashMap<String, (Instant, OutcomeCounter)>,
+    ) -> Result<Duration> {
         let store = &self.claims.store;
         let replays = store.read(ListEndingReplays).await?;
         next_looks.retain(|id, _| replays.iter().any(|replay| replay.id == *id));
 
         for replay in replays {
             let id = replay.id.clone();
-            if next_looks.get(&id).is_some_and(|at| *at > Instant::now()) {
+            let look = next_looks.entry(id.clone());
+            let (next_look, counter) =
+                look.or_insert_with(|| (Instant::now(), OutcomeCounter::default()));
+            if *next_look > Instant::now() {
                 continue;
             }
 
             let waited_ms = self.clock.now_ms() - replay.ended_at.unwrap_or_default();
             let waited = Duration::from_millis(waited_ms.try_into().unwrap_or(0));
             let pause = waited.clamp(MIN_OUTCOME_PAUSE, MAX_OUTCOME_PAUSE);
-            next_looks.insert(id.clone(), Instant::now() + pause);
+            *next_look = Instant::now() + pause;
 
-            let outcome = store.read(ReadReplayOutcome(replay)).await?;
+            let outcome = counter.of_replay(store, &replay).await?;
             if outcome.is_final() {
                 next_looks.remove(&id);
                 store.write(StoreOutcome { id, outcome }).await?;
             }
         }
 
-        let first = next_looks.values().min();
+        let first = next_looks.values().map(|(at, _)| at).min();
         Ok(first.map_or(Duration::MAX, |at| {
             at.saturating_duration_since(Instant::now())
         }))

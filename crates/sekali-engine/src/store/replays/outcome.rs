@@ -14,21 +14,14 @@ use std::fmt;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
-use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
+use sekali_db::{Conn, Kind, NamedRow, Transaction};
 use sekali_model::reason::{Reason, Status};
 use sekali_sources::app::read_summary;
 use serde::{Deserialize, Serialize};
 
 use crate::store::attempts::{RecordedDecision, decode_decisions};
 
-const STEP: &str = "read the outcome of a retry or replay";
-/// The most attempts that one statement scans for notes.
-const SCAN_LEN: i64 = 20_000;
-/// The most events or messages whose attempts one statement reads.
-const BATCH_LEN: usize = 1_000;
-/// How far attempts may be out of time order. The second value allows for a node with a wrong
-/// clock, and is tried only if the first does not find all notes.
-const SLACKS_MS: [i64; 2] = [2_000, 3_600_000];
+pub(super) const STEP: &str = "read the outcome of a retry or replay";
 /// How many of the failed events an outcome names.
 const MAX_NAMED: usize = 20;
 
@@ -68,7 +61,7 @@ impl BulkOutcome {
         self.changed + self.unchanged + self.failed + self.cancelled + self.unknown
     }
 
-    fn add(&mut self, state: PartState, event_seq: i64) {
+    pub(super) fn add(&mut self, state: PartState, event_seq: i64) {
         let count = match state {
             PartState::Unknown => &mut self.unknown,
             PartState::Unchanged => &mut self.unchanged,
@@ -112,7 +105,7 @@ impl fmt::Display for BulkOutcome {
 
 /// What became of one part of an event, from the least to the most important.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum PartState {
+pub(super) enum PartState {
     Unknown,
     Unchanged,
     Changed,
@@ -122,9 +115,9 @@ enum PartState {
     Pending,
 }
 
-/// Reads the outcome of one action by its notes.
+/// One retry or replay, as far as its notes can be found by it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ReadOutcome {
+pub struct NotedAction {
     /// The text with which each of the action's notes starts.
     pub label: String,
     /// Whether the action has queued messages by themselves, and not events.
@@ -137,41 +130,35 @@ pub struct ReadOutcome {
     pub count: i64,
 }
 
-impl Transaction for ReadOutcome {
-    type Output = BulkOutcome;
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<BulkOutcome> {
-        let mut notes = Vec::new();
-        for slack_ms in SLACKS_MS {
-            if (notes.len() as i64) < self.count {
-                notes = self.find_notes(conn, slack_ms).await?;
-            }
-        }
-
-        let mut outcome = BulkOutcome {
-            unknown: (self.count - notes.len() as i64).max(0),
-            ..BulkOutcome::default()
-        };
-        for notes in notes.chunks(BATCH_LEN) {
-            if self.is_of_messages {
-                self.add_messages(conn, notes, &mut outcome).await?;
-            } else {
-                self.add_events(conn, notes, &mut outcome).await?;
-            }
-        }
-        Ok(outcome)
-    }
+/// The note of one event or message.
+#[derive(Clone)]
+pub(super) struct ActionNote {
+    pub(super) id: i64,
+    /// The sequence number of the event or message.
+    pub(super) seq: i64,
+    pub(super) at_ms: i64,
+    /// Whether the action has queued the event itself, and not only its messages.
+    pub(super) has_queued: bool,
 }
 
-/// The note of one event or message.
-struct ActionNote {
-    id: i64,
-    /// The sequence number of the event or message.
-    seq: i64,
-    at_ms: i64,
-    /// Whether the action has queued the event itself, and not only its messages.
-    has_queued: bool,
+/// Reads what has become of the events or messages of some notes so far.
+pub(super) struct ReadStates {
+    pub(super) action: NotedAction,
+    pub(super) notes: Vec<ActionNote>,
+}
+
+impl Transaction for ReadStates {
+    /// For each note, its state and the `seq` of its event.
+    type Output = Vec<(PartState, i64)>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        if self.action.is_of_messages {
+            self.action.message_states(conn, &self.notes).await
+        } else {
+            self.action.event_states(conn, &self.notes).await
+        }
+    }
 }
 
 /// One attempt to apply an event or to send a message, or an operator's note among them.
@@ -222,46 +209,12 @@ static MESSAGES_OF_EVENT: Select = Select::new(
 );
 static MESSAGE: Select = Select::new(MESSAGE_COLUMNS, "webhook_outbox", "seq = {0}", &[Kind::Int]);
 
-impl ReadOutcome {
-    /// Scans the attempts from the time of the action, and stops as soon as all notes are found.
-    async fn find_notes(&self, conn: &mut Conn<'_>, slack_ms: i64) -> Result<Vec<ActionNote>> {
-        let (table, seq) = if self.is_of_messages {
-            ("webhook_outbox_attempts", "message_seq")
-        } else {
-            ("webhook_attempts", "inbox_seq")
-        };
-        let sql = format!(
-            "select id, {seq} as seq, started_at, status from {table} \
-             where attempt = 0 and message like ? and id >= ? and id < ? order by id"
-        );
-        let pattern = format!("{}%", self.label);
-
-        let mut from = first_id_since(conn, table, self.since_ms.saturating_sub(slack_ms)).await?;
-        let end = first_id_since(conn, table, self.until_ms.saturating_add(slack_ms)).await?;
-        let mut notes = Vec::new();
-        while from < end && (notes.len() as i64) < self.count {
-            let below = end.min(from + SCAN_LEN);
-            let values = [Value::Text(&pattern), from.into(), below.into()];
-            let found = conn.query(&sql, &values, |row| {
-                Ok(ActionNote {
-                    id: row.get("id")?,
-                    seq: row.get("seq")?,
-                    at_ms: row.get("started_at")?,
-                    has_queued: row.get::<Option<Status>>("status")? == Some(Status::Received),
-                })
-            });
-            notes.extend(found.await.step(STEP)?);
-            from = below;
-        }
-        Ok(notes)
-    }
-
-    async fn add_events(
+impl NotedAction {
+    async fn event_states(
         &self,
         conn: &mut Conn<'_>,
         notes: &[ActionNote],
-        outcome: &mut BulkOutcome,
-    ) -> Result<()> {
+    ) -> Result<Vec<(PartState, i64)>> {
         // A worker may finish an event between these reads. The statuses come first, so that a
         // final status always comes with its attempt, and an attempt with its messages.
         let seqs = Vec::from_iter(notes.iter().map(|note| note.seq));
@@ -276,29 +229,35 @@ impl ReadOutcome {
             messages.entry(message.event_seq).or_default().push(message);
         }
 
-        for (index, note) in notes.iter().enumerate() {
+        let state = |(index, note): (usize, &ActionNote)| {
             let status = statuses.get(&index).copied().flatten();
             let messages = messages.get(&note.seq).map_or(&[][..], Vec::as_slice);
-            let state = self.event_state(note, status, &attempts[index], messages);
-            outcome.add(state, note.seq);
-        }
-        Ok(())
+            (
+                self.event_state(note, status, &attempts[index], messages),
+                note.seq,
+            )
+        };
+        Ok(notes.iter().enumerate().map(state).collect())
     }
 
-    async fn add_messages(
+    async fn message_states(
         &self,
         conn: &mut Conn<'_>,
         notes: &[ActionNote],
-        outcome: &mut BulkOutcome,
-    ) -> Result<()> {
+    ) -> Result<Vec<(PartState, i64)>> {
         let seqs = Vec::from_iter(notes.iter().map(|note| note.seq));
         let messages = read_messages(conn, &MESSAGE, &seqs).await?;
-        outcome.unknown += (notes.len() - messages.len()) as i64;
-        for message in &messages {
-            let state = self.retried_state(message).unwrap_or(PartState::Unknown);
-            outcome.add(state, message.event_seq);
-        }
-        Ok(())
+        let messages =
+            HashMap::<_, _>::from_iter(messages.iter().map(|message| (message.seq, message)));
+
+        let state = |note: &ActionNote| {
+            let message = messages.get(&note.seq)?;
+            Some((self.retried_state(message)?, message.event_seq))
+        };
+        let states = notes.iter().map(state);
+        Ok(states
+            .map(|state| state.unwrap_or((PartState::Unknown, 0)))
+            .collect())
     }
 
     /// Decides what became of one event. `status` is its present status.
@@ -440,16 +399,10 @@ async fn read_attempts(
         })
     };
 
-    let mut all = Vec::from_iter(seqs.iter().map(|_| Vec::new()));
-    if seqs.is_empty() {
-        return Ok(all);
-    }
     let keys: ValueRows<'_> = seqs.iter().copied().collect();
-    let rows = conn.select_all(select, &keys, |index, row| Ok((index, decode(row)?)));
-    let mut rows = rows.await.step(STEP)?;
-    rows.sort_unstable_by_key(|(_, attempt)| attempt.id);
-    for (index, attempt) in rows {
-        all[index].push(attempt);
+    let mut all = conn.select_each(select, &keys, decode).await.step(STEP)?;
+    for attempts in &mut all {
+        attempts.sort_unstable_by_key(|attempt| attempt.id);
     }
     Ok(all)
 }
@@ -478,34 +431,4 @@ async fn read_messages(
         message.attempts = attempts;
     }
     Ok(messages)
-}
-
-/// Finds the first attempt that ended at or after a time.
-/// It bisects the ids, because times have no index.
-async fn first_id_since(conn: &mut Conn<'_>, table: &str, at_ms: i64) -> Result<i64> {
-    let last = format!("select max(id) from {table}");
-    let last = conn
-        .query_value::<Option<i64>>(&last, &[])
-        .await
-        .step(STEP)?;
-    let probe = format!(
-        "select id, started_at, duration_us from {table} where id >= ? order by id limit 1"
-    );
-    let (mut low, mut high) = (0, last.flatten().unwrap_or(0) + 1);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let found = conn
-            .query_one(&probe, &[Value::Int(middle)], |row| {
-                Ok((
-                    row.get::<i64>("id")?,
-                    row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000,
-                ))
-            })
-            .await;
-        match found.step(STEP)? {
-            Some((id, ended_at)) if ended_at < at_ms => low = id + 1,
-            _ => high = middle,
-        }
-    }
-    Ok(low)
 }

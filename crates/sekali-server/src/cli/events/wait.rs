@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use sekali_db::Store;
-use sekali_engine::store::{BulkOutcome, ReadOutcome, ReadReplayOutcome};
+use sekali_engine::store::{BulkOutcome, NotedAction, OutcomeCounter};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::counted;
 use sekali_status::reports::replays::ShowReplay;
@@ -19,10 +19,11 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) async fn for_replay(store: &Store, id: &str) -> anyhow::Result<u8> {
     let mut progress = WaitProgress::new();
+    let mut counter = OutcomeCounter::default();
     loop {
         let replay = store.read(ShowReplay::new(id)).await?;
         let (status, total) = (replay.status, replay.total);
-        let outcome = store.read(ReadReplayOutcome(replay)).await?;
+        let outcome = counter.of_replay(store, &replay).await?;
 
         match status {
             ReplayStatus::Cancelled => {
@@ -42,10 +43,11 @@ pub(super) async fn for_replay(store: &Store, id: &str) -> anyhow::Result<u8> {
     }
 }
 
-pub(super) async fn for_event(store: &Store, id: &str, read: ReadOutcome) -> anyhow::Result<u8> {
+pub(super) async fn for_event(store: &Store, id: &str, action: NotedAction) -> anyhow::Result<u8> {
     let mut progress = WaitProgress::new();
+    let mut counter = OutcomeCounter::default();
     loop {
-        let outcome = store.read(read.clone()).await?;
+        let outcome = counter.of_action(store, &action).await?;
         if outcome.pending == 0 {
             return Ok(progress.finish(&outcome));
         }
