@@ -139,7 +139,7 @@ pub use tables::definitions::{ListTables, ReadTable};
 pub use tables::distinct::read_distinct;
 pub use tables::find::RowFinder;
 pub use tables::policy::WritePolicy;
-pub use tables::read::{ReadRow, has_values};
+pub use tables::read::{ReadRow, RowTexts, has_values};
 pub use tables::sample::{ReferredValue, SampleRows, SampleValues, SampledColumn};
 pub use tables::setup::{CheckAll, Setup};
 pub use tables::state::StateColumn;

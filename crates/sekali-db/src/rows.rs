@@ -20,6 +20,7 @@ mod value_rows;
 pub use crate::value::Kind;
 pub use change::BulkWrite;
 pub(crate) use change::combine_writes;
+pub use dialect::placeholders;
 pub(crate) use dialect::{Binding, PostgresText, fill_placeholders};
 pub use native::NativeStatement;
 pub use select::Select;

@@ -33,6 +33,7 @@ pub(crate) mod copy;
 pub(crate) mod definitions;
 pub(crate) mod distinct;
 pub(crate) mod find;
+mod key_search;
 mod mysql;
 pub(crate) mod policy;
 mod postgres;
@@ -50,6 +51,7 @@ pub(crate) mod units;
 pub(crate) mod watch;
 pub(crate) mod wrong_unit;
 
+use key_search::KeySearch;
 use policy::WritePolicy;
 use targets::ConvertedRow;
 
@@ -238,6 +240,25 @@ impl TableWriter {
             }
         };
         inserted.inspect_err(|error| self.forget_types_after(error))
+    }
+
+    /// Finds the row of each key with one round trip. It fails on SQLite.
+    async fn search_on_server<T: Send>(
+        &self,
+        conn: &mut Conn<'_>,
+        search: &KeySearch<'_, T>,
+        rows: &[ConvertedRow<'_>],
+    ) -> Result<Vec<Option<T>>, DbError> {
+        let rows: Vec<_> = rows.iter().collect();
+        match conn {
+            _ if rows.is_empty() => Ok(Vec::new()),
+            Conn::Sqlite { .. } => Err(DbError::OtherStore),
+            Conn::MySql { db, wire } => wire.within(mysql::find(self, search, db, &rows)).await,
+            Conn::Postgres { db, types, wire } => {
+                let write = postgres::PostgresWrite::new(self, false);
+                wire.within(write.find(db, types, search, &rows)).await
+            }
+        }
     }
 
     /// Forgets the columns' types if an error may mean that the table was altered since they were

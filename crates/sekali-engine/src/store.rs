@@ -82,6 +82,7 @@ mod waits;
 pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
 pub(crate) use attempts::Attempt;
 pub use attempts::read_attempts;
+pub(crate) use attempts::read_attempts_of_each;
 pub(crate) use claim::{
     ClaimDueWork, QueueBounds, ReadQueueBounds, ReleaseLeases, RenewLeases, expire_all_leases,
 };
@@ -105,12 +106,12 @@ pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     HandledState, LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages,
     SettleMessages, SettledMessage, WrittenMessages, has_message, has_pending_message,
-    read_handler_positions, write_messages,
+    read_destinations, read_handler_positions, write_messages,
 };
 pub(crate) use past::read_considered_effects;
 pub use past::{
-    AppliedEffects, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent, find_entity,
-    find_event, find_event_seq,
+    AppliedEffects, EventPages, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent,
+    find_entities, find_event, find_event_seq, page_len,
 };
 pub use positions::{PositionRow, record_positions};
 pub(crate) use positions::{
@@ -128,8 +129,8 @@ pub use rejected::KeepRejected;
 pub use renamed::check_renamed;
 pub(crate) use replayed::RunningReplay;
 pub use replays::{
-    BulkOutcome, ChangeReplay, ChooseReplayed, ListReplays, NotedAction, OutcomeCounter,
-    ReplayRow, ReplayScope,
+    BulkOutcome, ChangeReplay, ChooseReplayed, ListReplays, NotedAction, OutcomeCounter, ReplayRow,
+    ReplayScope,
 };
 pub(crate) use replays::{
     ListEndingReplays, ReplayProgress, StoreOutcome, advance_replay, count_replayed, deliver_again,
@@ -145,7 +146,7 @@ pub use signatures::{
 };
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle, stall_message};
 pub use stalls::{Stall, read_stalls};
-pub(crate) use summaries::recent_events;
+pub(crate) use summaries::{histories, recent_events};
 pub use summaries::{history, read_event};
 pub(crate) use timeout::WORKER_TIMEOUT;
 pub use variants::VariantRow;

@@ -112,7 +112,8 @@ pub struct EventRef {
 }
 
 impl EventRef {
-    pub(crate) fn new(entity: &EntityKey, event_id: &str) -> Self {
+    /// Names the event with this id in an entity's source and tenant.
+    pub fn new(entity: &EntityKey, event_id: &str) -> Self {
         Self {
             entity: entity.clone(),
             event_id: event_id.to_owned(),

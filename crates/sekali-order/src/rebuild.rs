@@ -14,4 +14,4 @@ mod ranks;
 pub use fold::{
     FoldedRow, ProtectedColumns, RowEvent, WriteValues, WriteWithValues, WriteWithoutValues, fold,
 };
-pub use ranks::{EventRanks, RankedEvent, has_had_its_turn, rank};
+pub use ranks::{EventRanks, RankedEvent, has_had_its_turn, rank, rank_each};

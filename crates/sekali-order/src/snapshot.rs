@@ -127,6 +127,11 @@ impl<'s> Snapshot<'s> {
         self.any_row(id, None)
     }
 
+    /// Returns the same as [`Self::peek`] for each row, or all the facts that they lack.
+    pub fn peek_each(&self, ids: &[RowId]) -> Result<Vec<SharedRow>> {
+        for_all(ids, |id| self.peek(id))
+    }
+
     /// Returns the same as [`Self::row`], for a decision that may have changed the state of its
     /// entity.
     pub(crate) fn locked_row(

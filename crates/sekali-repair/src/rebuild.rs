@@ -2,10 +2,12 @@
 //!
 //! A rebuild runs in passes, and a pass has these steps:
 //!
-//! 1. `index` finds the events of each row, because any entity and any source may write it.
-//! 2. `build` goes through the entities, and [folds](sekali_order::rebuild::fold) all writes of
-//!    each of their rows. That yields the newest write of each column.
-//! 3. `write` writes each row once, as far as the [`RebuildScope`] allows.
+//! 1. `scan` finds the events that may concern the table, and `index` sorts them by row, because
+//!    any entity and any source may write a row.
+//! 2. `build` takes a few hundred entities at a time, and [folds](sekali_order::rebuild::fold) all
+//!    writes of each of their rows. That yields the newest write of each column.
+//! 3. `plan` decides what becomes of each row, as far as the [`RebuildScope`] allows.
+//! 4. `write` writes those rows together.
 //!
 //! The next pass picks up only the entities that changed in the meantime.
 //!
@@ -30,27 +32,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
     Check, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, SchemaCheckTarget, Store, TableColumn,
-    TableCopy, TableWriter, Transaction, WriteKind, WritePolicy, WrittenColumns,
+    TableCopy, TableWriter, Transaction, WriteKind, WritePolicy, WrittenColumns, is_same_table,
 };
 use sekali_engine::apply::side_paths::stored::{OwnerCache, may_write};
-use sekali_order::{OrderedTable, Origin, table_identity};
+use sekali_model::event::EntityKey;
+use sekali_order::{OrderedTable, Origin, RowChange, table_identity};
 use sekali_sources::{Effect, RowEffect, Source, Sources, WrittenTable, check_name};
 
 mod build;
 mod clear;
-mod compare;
 mod guards;
 mod history;
 mod index;
 mod parents;
+mod parts;
+mod plan;
+mod planned;
+mod reads;
 mod report;
+mod scan;
 mod scope;
 mod store;
 mod unknown_rows;
 mod values;
 mod write;
 
-use build::Build;
+use build::{Build, MAX_WEIGHT};
 use index::EventIndexByRow;
 pub use report::{RebuildReport, RowTally};
 pub use scope::RebuildScope;
@@ -58,9 +65,10 @@ use store::NextEntities;
 pub use store::{CheckSwap, SwapTables};
 pub use unknown_rows::{UnknownRows, sample_unknown_rows};
 
-/// The number of entities per transaction.
-/// It is small so that workers do not wait long for their locks.
-const ENTITIES_PER_TRANSACTION: i64 = 50;
+/// How many entities are listed at once.
+const ENTITIES_PER_PAGE: i64 = 2_000;
+/// The weight of an entity that the index lacks.
+const UNKNOWN_WEIGHT: usize = 10;
 /// The overlap between passes. It covers apply transactions that began before a pass and committed
 /// after its read.
 const MARGIN_MS: i64 = 120_000;
@@ -132,6 +140,9 @@ struct EffectWrites {
     /// The columns that are read before a write: those of `compared` that the original table has.
     /// `None` if that table lacks the key.
     original: Option<TableWriter>,
+    /// The searches for a row of the original table by the effect's key, without and with a lock.
+    /// One pair reads no column, and one pair reads each.
+    finders: Vec<[RowFinder; 2]>,
 }
 
 /// The result of a pass.
@@ -223,12 +234,7 @@ impl Rebuild {
             )
         };
 
-        // If the table holds lists, a delete in any table may delete a list's parent, and so empty
-        // the list.
-        let concerns = |effect: &Effect| {
-            may_write(effect, table) || (!written.lists.is_empty() && effect.key().is_some())
-        };
-
+        let concerns = |effect: &Effect| may_change(effect, table, written);
         let job = RebuildJob {
             store: store.clone(),
             sources: sources.clone(),
@@ -428,40 +434,60 @@ impl Rebuild {
         let mut report = RebuildReport::default();
         let index = self.progress().index.clone();
 
-        for source in job.readers.iter().filter(|source| job.has_rows_in(source)) {
-            let mut after = None;
+        // A later pass takes every entity that has changed. The index may lack one whose event was
+        // committed after a later event had been scanned.
+        let is_full_pass = since_ms.is_none();
+        let has_work = !is_full_pass || index.has_entities();
+        let sources = job.readers.iter();
+        for source in sources.filter(|source| has_work && job.has_rows_in(source)) {
+            let mut next = NextEntities {
+                source: source.id.to_string(),
+                after: None,
+                since_ms: since_ms.map_or(0, |since| since.saturating_sub(MARGIN_MS)),
+                limit: ENTITIES_PER_PAGE,
+            };
             loop {
-                let next = NextEntities {
-                    source: source.id.to_string(),
-                    after,
-                    since_ms: since_ms.map_or(0, |since| since.saturating_sub(MARGIN_MS)),
-                    limit: ENTITIES_PER_TRANSACTION,
-                };
-                let keys = job.store.read(next).await?;
-                if keys.is_empty() {
+                let mut keys = job.store.read(next.clone()).await?;
+                next.after = keys.last().cloned();
+                if next.after.is_none() {
                     break;
                 }
 
-                let build = Build {
-                    job: job.clone(),
-                    index: index.clone(),
-                    keys,
-                    adds_rows,
-                    is_full_pass: since_ms.is_none(),
-                };
-                let built = job.store.write(build).await?;
+                keys.retain(|key| !is_full_pass || index.weight(key).is_some());
+                let mut keys = &keys[..];
+                while !keys.is_empty() {
+                    let build = Build {
+                        job: job.clone(),
+                        index: index.clone(),
+                        keys: first_batch(&index, keys),
+                        adds_rows,
+                        is_full_pass,
+                    };
+                    let built = job.store.write(build).await?;
+                    keys = &keys[built.done..];
 
-                totals.entities += built.entities;
-                totals.incomplete += built.incomplete;
-                report.merge(built.report);
-                progress(totals.entities);
-                after = built.last;
+                    totals.entities += built.entities;
+                    totals.incomplete += built.incomplete;
+                    report.merge(built.report);
+                    progress(totals.entities);
+                }
             }
         }
 
         self.progress().report = report;
         Ok(totals)
     }
+}
+
+/// Returns the first entities that fit into one transaction.
+fn first_batch(index: &EventIndexByRow, keys: &[EntityKey]) -> Vec<EntityKey> {
+    let mut weight = 0;
+    let fitting = keys.iter().take_while(|key| {
+        let has_room = weight < MAX_WEIGHT;
+        weight += index.weight(key).unwrap_or(UNKNOWN_WEIGHT);
+        has_room
+    });
+    fitting.cloned().collect()
 }
 
 /// Checks that the effects can write `into`.
@@ -485,7 +511,41 @@ async fn check_target(
     Ok(copy.map(Arc::new))
 }
 
+/// Returns whether an effect's events may change a table, other than through a handler.
+///
+/// If the table holds lists, a delete in any table may delete a list's parent, and so empty the
+/// list.
+fn may_change(effect: &Effect, name: &str, table: &WrittenTable) -> bool {
+    let statement = effect.statements().and_then(|sql| sql.keyed_write());
+    let deletes = effect
+        .row()
+        .is_some_and(|row| row.change() == RowChange::Delete)
+        || statement.is_some_and(|(_, write)| write.change == RowChange::Delete);
+    may_write(effect, name) || (deletes && !table.lists.is_empty())
+}
+
 impl RebuildJob {
+    fn is_changed_by(&self, effect: &Effect) -> bool {
+        may_change(effect, &self.table, self.written())
+    }
+
+    /// Returns whether a row of the table may name another one, by a foreign key or a lookup.
+    fn refers_to_itself(&self) -> bool {
+        let lookups = self
+            .written()
+            .rows()
+            .flat_map(|row| row.lookups.iter().flatten());
+        let mut parents = lookups
+            .map(|lookup| lookup.table())
+            .chain(self.parents.iter().map(|(key, _)| &*key.parent));
+        parents.any(|parent| is_same_table(parent, &self.table))
+    }
+
+    /// Returns whether the rows of the original table are locked when they are read.
+    fn locks_rows(&self) -> bool {
+        self.mode == RebuildMode::InPlace && self.scope != RebuildScope::Order
+    }
+
     fn written(&self) -> &WrittenTable {
         static NONE: WrittenTable = WrittenTable::NONE;
         self.sources
@@ -585,12 +645,32 @@ impl EffectWrites {
             others: Vec::new(),
             ..columns.clone()
         };
+
+        let finders_of = |column: Option<String>| {
+            let keys = key.keys.iter().map(|name| (name.clone(), String::new()));
+            let finder = RowFinder::new(table.to_owned(), keys.collect(), column);
+            [finder.clone(), finder.locking()]
+        };
+        let taken = present.iter().map(|column| Some(column.name.clone()));
         Self {
+            finders: taken.chain([None]).map(finders_of).collect(),
             upsert: TableWriter::new(WriteKind::Upsert, columns),
             delete: TableWriter::new(WriteKind::Delete, key),
             compared: TableWriter::new(WriteKind::Update, compared),
             original: has_key.then(|| TableWriter::new(WriteKind::Update, original)),
         }
+    }
+
+    /// Returns the search that reads a column of the original table, if that table has the column.
+    fn original_finder(&self, column: Option<&str>, locks: bool) -> Option<&RowFinder> {
+        let takes_column = |finder: &&RowFinder| match (finder.take(), column) {
+            (Some(taken), Some(column)) => taken.eq_ignore_ascii_case(column),
+            (taken, column) => taken == column,
+        };
+        let finders = self.finders.iter();
+        finders
+            .map(|pair| &pair[usize::from(locks)])
+            .find(takes_column)
     }
 }
 

@@ -63,7 +63,7 @@ pub use mismatch::{clearly_matches, payment_fields, row_mismatch};
 pub(crate) use preset_defaults::build_effects;
 pub use reading::{EffectValues, NeededRow};
 pub(crate) use states::StateRule;
-pub use stored_rows::ListReader;
+pub use stored_rows::{ListReader, StoredChild};
 pub(crate) use tables::ordered_tables;
 pub use tables::{WrittenTable, WrittenTables};
 use value::ValueReader;

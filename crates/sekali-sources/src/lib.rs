@@ -69,8 +69,8 @@ pub use source::{
 // Validated sources and effects.
 pub use effect::{
     ColumnLookup, ColumnLookups, Effect, EffectAction, Filter, FilterSandbox, ListEffect,
-    ListReader, ListRows, ParentRow, RowEffect, RowKey, Statements, Transition, WrittenTable,
-    WrittenTables, check_name, column_signature,
+    ListReader, ListRows, ParentRow, RowEffect, RowKey, Statements, StoredChild, Transition,
+    WrittenTable, WrittenTables, check_name, column_signature,
 };
 pub use source::{Entrance, MAX_SECRET_ROWS, Resolve, SecretsQuery, Source, Sources};
 

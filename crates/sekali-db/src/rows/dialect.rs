@@ -4,6 +4,11 @@ use std::fmt::Write as _;
 
 use crate::value::Kind;
 
+/// Returns `?, ?, …` with `len` placeholders, for a list after `in`.
+pub fn placeholders(len: usize) -> String {
+    vec!["?"; len].join(", ")
+}
+
 /// Replaces each `{n}` with `value(n)`.
 pub(crate) fn fill_placeholders(text: &str, value: impl Fn(usize) -> String) -> String {
     let mut parts = text.split('{');

@@ -1,16 +1,16 @@
 //! Copies values from a table into the table that replaces it.
 //! The values never leave the database, so every type is preserved.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::TableWriter;
-use super::postgres::cast;
+use super::postgres::{cast, numbers_of, rows_of};
 use super::targets::ConvertedRow;
 use crate::catalogue::describe::{TableColumn, read_columns};
-use crate::conn::Conn;
 use crate::conn::dialect::vendor;
+use crate::conn::{Conn, rendered, run_several};
 use crate::convert::{Cell, ColumnType, Converter, Vendor};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::exact::expect_exact;
@@ -29,6 +29,24 @@ pub struct TableCopy {
     keys: Vec<String>,
     /// The new table's columns that the old one has too.
     shared: Vec<TableColumn>,
+}
+
+/// What a column of a new row is filled with.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Filling {
+    Value,
+    Default,
+    OldValue,
+}
+
+impl Filling {
+    fn of(cell: &Cell) -> Self {
+        match cell {
+            Cell::Keep => Self::OldValue,
+            Cell::Default => Self::Default,
+            _ => Self::Value,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -118,64 +136,121 @@ impl TableCopy {
             || column.is_row_number(self.vendor)
     }
 
-    /// Inserts a row, and fills its missing columns from the old row. Returns `false` and does
-    /// nothing if the old table lacks the row or the new table already has it.
+    /// Inserts rows, and fills their missing columns from the old rows. Returns for each whether it
+    /// was inserted. It is not if the old table lacks it or the new table already has it.
     pub async fn insert(
         &self,
         conn: &mut Conn<'_>,
         write: &TableWriter,
-        row: &ConvertedRow<'_>,
-    ) -> Result<bool, DbError> {
-        let Some(old_key) = self.old_key(write, row) else {
-            return Ok(false);
-        };
-
-        let given: Vec<_> = write
-            .columns
-            .names()
-            .zip(row.cells())
-            .filter(|(_, cell)| **cell != Cell::Keep)
-            .collect();
-        let mut filled = Vec::new();
-        let mut values = Vec::new();
-        for (name, cell) in &given {
+        rows: &[ConvertedRow<'_>],
+    ) -> Result<Vec<bool>, DbError> {
+        // Rows that give the same columns share a statement.
+        let mut groups: BTreeMap<Vec<Filling>, Vec<(usize, Vec<Cell>)>> = BTreeMap::new();
+        for (index, row) in rows.iter().enumerate() {
+            let Some(old_key) = self.old_key(write, row) else {
+                continue;
+            };
             if self.vendor == Vendor::Sqlite {
-                expect_exact(conn, write.table(), name, cell.as_value()).await?;
+                for (name, cell) in write.columns.names().zip(row.cells()) {
+                    expect_exact(conn, write.table(), name, cell.as_value()).await?;
+                }
             }
-            if cell.is_value() {
-                filled.push(((*name).clone(), self.new.cast("?", name)));
-                values.push(*cell);
-            }
+
+            // The values are in the order of the placeholders: the given columns, the key in the
+            // old table, the key in the new table.
+            let values = row.cells().filter(|cell| cell.is_value());
+            let values = values
+                .chain(&old_key)
+                .chain(row.cells().take(write.key_len()))
+                .map(|cell| cell.bound_on(self.vendor));
+            let group = groups.entry(row.cells().map(Filling::of).collect());
+            group.or_default().push((index, values.collect()));
         }
 
-        // The columns that the row does not give are copied from the old row.
+        let mut is_inserted = vec![false; rows.len()];
+        for (fillings, group) in groups {
+            let (indexes, values): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+            for inserted in self.insert_alike(conn, write, &fillings, &values).await? {
+                is_inserted[indexes[inserted]] = true;
+            }
+        }
+        Ok(is_inserted)
+    }
+
+    /// Inserts rows whose columns are filled alike. Returns the indexes of the inserted ones.
+    async fn insert_alike(
+        &self,
+        conn: &mut Conn<'_>,
+        write: &TableWriter,
+        fillings: &[Filling],
+        rows: &[Vec<Cell>],
+    ) -> Result<Vec<usize>, DbError> {
+        let mut numbers = 0..;
+        let mut placeholder = || match (self.vendor, numbers.next()) {
+            (Vendor::Postgres, Some(number)) => format!("webhook_rows.c{number}"),
+            _ => "?".to_owned(),
+        };
+
+        let columns = || write.columns.names().zip(fillings);
+        let mut filled: Vec<_> = columns()
+            .filter(|(_, filling)| **filling == Filling::Value)
+            .map(|(name, _)| (name.clone(), self.new.cast(&placeholder(), name)))
+            .collect();
         filled.extend(self.copied(|column| {
-            !given
-                .iter()
-                .any(|(name, _)| column.is_named(name, self.vendor))
+            !columns().any(|(name, filling)| {
+                *filling != Filling::OldValue && column.is_named(name, self.vendor)
+            })
         }));
 
-        let keys = &write.columns.keys;
-        let [in_old, in_new] = [&self.old, &self.new]
-            .map(|side| self.matching(side, keys, |name| side.cast("?", name)));
-        let sql = self.insert_select(
-            filled,
-            &format!(
-                "{in_old} and not exists (select 1 from {} where {in_new})",
-                self.new.table
-            ),
-        );
+        let [in_old, in_new] = [&self.old, &self.new].map(|side| {
+            self.matching(side, &write.columns.keys, |name| {
+                side.cast(&placeholder(), name)
+            })
+        });
+        let new = &self.new.table;
+        let condition = format!("{in_old} and not exists (select 1 from {new} where {in_new})");
 
-        // The values are in the order of the placeholders: the given columns, the key in the old
-        // table, the key in the new table.
-        let cells: Vec<Cell> = values
-            .into_iter()
-            .chain(&old_key)
-            .chain(row.cells().take(keys.len()))
-            .map(|cell| cell.bound_on(self.vendor))
-            .collect();
-        let values: Vec<_> = cells.iter().map(Cell::as_value).collect();
-        Ok(conn.execute(&sql, &values).await? > 0)
+        let rows = rows.iter().map(|row| row.iter().map(Cell::as_value));
+        let rows: Vec<Vec<Value<'_>>> = rows.map(Vec::from_iter).collect();
+        let mut changed = Vec::new();
+        match conn {
+            Conn::Postgres { db, wire, .. } => {
+                let sql = self.insert_from_arrays(filled, &condition, rows[0].len());
+                return wire.within(numbers_of(db, &sql, &rows)).await;
+            }
+            Conn::MySql { db, wire } => {
+                let sql = self.insert_select(filled, &condition);
+                let statements = rows.iter().map(|row| rendered(&sql, row)).collect();
+                let results = wire.within(run_several(db, statements)).await?;
+                changed.extend(results.iter().map(|result| result.changed));
+            }
+            Conn::Sqlite { .. } => {
+                let sql = self.insert_select(filled, &condition);
+                for row in &rows {
+                    changed.push(conn.execute(&sql, row).await?);
+                }
+            }
+        }
+        Ok((0..rows.len()).filter(|row| changed[*row] > 0).collect())
+    }
+
+    /// Builds PostgreSQL's insert for bound rows of `width` values.
+    /// It returns the numbers of the inserted rows, which `returning` could not.
+    fn insert_from_arrays(
+        &self,
+        filled: Vec<(String, String)>,
+        condition: &str,
+        width: usize,
+    ) -> String {
+        let (names, values): (Vec<_>, Vec<_>) = filled.into_iter().unzip();
+        let (names, values) = (list(&names, self.quote), values.join(", "));
+        let (old, new, rows) = (&self.old.table, &self.new.table, rows_of(width));
+        format!(
+            "with webhook_found (webhook_number, {names}) as (select webhook_rows.number, webhook_old.* from {rows} \
+             cross join lateral (select {values} from {old} where {condition} offset 0) webhook_old), \
+             webhook_inserted as (insert into {new} ({names}) overriding system value select {names} from webhook_found) \
+             select webhook_number from webhook_found"
+        )
     }
 
     /// Converts a row's key to the old table's types.
@@ -252,7 +327,7 @@ impl TableCopy {
         &self,
         side: &CopiedTable,
         keys: &[String],
-        value: impl Fn(&str) -> String,
+        mut value: impl FnMut(&str) -> String,
     ) -> String {
         let pair = |name: &String| {
             format!(

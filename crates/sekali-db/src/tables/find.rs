@@ -1,9 +1,9 @@
 //! Finds rows of a user's table by their keys, for lookups and to see whether they exist.
 
-use super::postgres::PostgresWrite;
+use super::key_search::KeySearch;
 use super::stored_cell::cell;
 use super::targets::ConvertedRow;
-use super::{TableWriter, WriteKind, WrittenColumns, mysql};
+use super::{TableWriter, WriteKind, WrittenColumns};
 use crate::conn::Conn;
 use crate::conn::dialect::quote;
 use crate::convert::Cell;
@@ -132,22 +132,17 @@ impl RowFinder {
         conn: &mut Conn<'_>,
         rows: &[ConvertedRow<'_>],
     ) -> Result<Vec<Option<Cell>>, DbError> {
-        let rows: Vec<_> = rows.iter().collect();
-        let write = &*self.write;
-        let take = self.take();
-        match conn {
-            _ if rows.is_empty() => Ok(Vec::new()),
-            Conn::Sqlite { db, .. } => on_sqlite(write, take, db, &rows),
-            Conn::MySql { db, wire } => {
-                wire.within(mysql::find(write, take, self.locks, db, &rows))
-                    .await
-            }
-            Conn::Postgres { db, types, wire } => {
-                let write = PostgresWrite::new(write, false);
-                wire.within(write.find(db, types, take, self.locks, &rows))
-                    .await
-            }
+        if let Conn::Sqlite { db, .. } = conn {
+            return on_sqlite(&self.write, self.take(), db, rows);
         }
+
+        #[expect(clippy::disallowed_methods, reason = "the column is the user's")]
+        let search = KeySearch {
+            columns: self.take.as_slice(),
+            locks: self.locks,
+            read: |row| Ok(cell(row.opt_text(0)?, false)),
+        };
+        self.write.search_on_server(conn, &search, rows).await
     }
 
     pub(super) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
@@ -166,8 +161,12 @@ fn on_sqlite(
     write: &TableWriter,
     take: Option<&str>,
     db: &rusqlite::Connection,
-    rows: &[&ConvertedRow<'_>],
+    rows: &[ConvertedRow<'_>],
 ) -> Result<Vec<Option<Cell>>, DbError> {
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+
     let taken = take.map_or("null".to_owned(), |name| format!("t.{}", quoted(name, '"')));
     let mut statement = db.prepare_cached(&format!(
         "select cast({taken} as text), typeof({taken}) = 'integer' from {} t where {}",

@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
 
+use super::key_search::KeySearch;
 use super::single::SingleRow;
-use super::stored_cell::cell;
 use super::targets::ConvertedRow;
 use super::{TableWriter, WriteKind, WriteOutcome};
 use crate::conn::{
-    ConnectionState, PACKET_BYTES, block, literal_rows, push_literal, rendered, run_several,
+    ConnectionState, PACKET_BYTES, Row, block, literal_rows, push_literal, rendered, run_several,
 };
 use crate::convert::Cell;
 use crate::error::{DbError, DbErrorKind};
@@ -63,7 +63,7 @@ impl MySqlRowWriter {
         if may_batch && separate.len() > FEW_ROWS {
             // An upsert would insert these rows if they were absent, so it only gets those that are
             // known to exist.
-            let found = find(write, None, false, db, &separate).await?;
+            let found = find(write, &KeySearch::EXISTENCE, db, &separate).await?;
             let mut found = found.iter();
             batched.extend(separate.extract_if(.., |row| {
                 found.next().is_some_and(Option::is_some)
@@ -342,21 +342,20 @@ fn tuples(rows: &[&ConvertedRow<'_>]) -> String {
 
 /// Finds rows on MySQL. Each key gets its own `select`, so that the server compares the key by the
 /// column's collation.
-pub(super) async fn find(
+pub(super) async fn find<T>(
     write: &TableWriter,
-    take: Option<&str>,
-    locks: bool,
+    search: &KeySearch<'_, T>,
     db: &mut MySqlConnection,
     rows: &[&ConvertedRow<'_>],
-) -> Result<Vec<Option<Cell>>, DbError> {
-    let taken = take.map_or("null".to_owned(), |name| quoted(name, '`'));
+) -> Result<Vec<Option<T>>, DbError> {
+    let taken = search.selected(|name| format!("cast({} as char)", quoted(name, '`')));
     let table = quoted(write.table(), '`');
     let query = |(index, row): (usize, &&ConvertedRow<'_>)| {
         let select = format!(
-            "select cast({index} as signed), cast({taken} as char) from {table} where {}",
+            "select cast({index} as signed), {taken} from {table} where {}",
             key_condition(write, row)
         );
-        if locks {
+        if search.locks {
             format!("({select} for update)")
         } else {
             select
@@ -364,12 +363,12 @@ pub(super) async fn find(
     };
     let queries: Vec<String> = rows.iter().enumerate().map(query).collect();
 
-    let mut found = vec![None; rows.len()];
+    let mut found = Vec::from_iter(rows.iter().map(|_| None));
     for group in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {
         let sql = AssertSqlSafe(group.join(" union all "));
         for result in sqlx::raw_sql(sql).fetch_all(&mut *db).await? {
             let index = usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
-            found[index] = Some(cell(result.try_get_unchecked(1)?, false));
+            found[index] = Some((search.read)(&Row::MySql(&result, 1))?);
         }
     }
     Ok(found)

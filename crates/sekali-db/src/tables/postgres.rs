@@ -3,18 +3,20 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _, SqlSafeStr as _};
 
-use super::stored_cell::cell;
+use super::key_search::KeySearch;
 use super::targets::ConvertedRow;
 use super::{TableWriter, WriteKind, WriteOutcome};
-use crate::conn::ColumnTypes;
-use crate::convert::Cell;
+use crate::conn::{ColumnTypes, Row};
 use crate::error::DbError;
 use crate::quoting::{list, quoted};
 use crate::value::Value;
 
 mod partial;
+
+type PostgresQuery = sqlx::query::Query<'static, sqlx::Postgres, PgArguments>;
 
 /// A write, with or without its version guard.
 pub(super) struct PostgresWrite<'w> {
@@ -135,33 +137,32 @@ impl<'w> PostgresWrite<'w> {
         Ok(format!("{head} do update set {}{guard}", sets.join(", ")))
     }
 
-    /// Finds the row of each key, and reads its column `take`.
-    pub(super) async fn find(
+    /// Finds and reads the row of each key.
+    pub(super) async fn find<T>(
         &self,
         db: &mut PgConnection,
         types: &ColumnTypes,
-        take: Option<&str>,
-        locks: bool,
+        search: &KeySearch<'_, T>,
         rows: &[&ConvertedRow<'_>],
-    ) -> Result<Vec<Option<Cell>>, DbError> {
+    ) -> Result<Vec<Option<T>>, DbError> {
         let types = types.of(db, self.write.table()).await?;
         let (table, keys) = (quoted(self.write.table(), '"'), self.write.key_len());
-        let taken = take.map_or("null".to_owned(), |name| {
-            format!("{table}.{}", quoted(name, '"'))
-        });
-        let lock = if locks { " for no key update" } else { "" };
+        let taken = search.selected(|name| format!("{table}.{}::text", quoted(name, '"')));
+        let lock = if search.locks {
+            " for no key update"
+        } else {
+            ""
+        };
         // The limit keeps the planner from joining the whole table to a few keys.
         let sql = format!(
-            "select webhook_rows.number, taken from {} cross join lateral (select {taken}::text as taken from {table} where {} limit 1{lock}) found",
+            "select webhook_rows.number, found.* from {} cross join lateral (select {taken} from {table} where {} limit 1{lock}) found",
             rows_of(keys),
             self.matching(&types)?
         );
 
-        let mut found = vec![None; rows.len()];
+        let mut found = Vec::from_iter(rows.iter().map(|_| None));
         for result in bound(&sql, keys, rows).fetch_all(db).await? {
-            let number =
-                usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
-            found[number - 1] = Some(cell(result.try_get(1)?, false));
+            found[index_of(&result)?] = Some((search.read)(&Row::Postgres(&result, 1))?);
         }
         Ok(found)
     }
@@ -234,7 +235,7 @@ pub(super) fn cast(text: &str, kind: &str) -> String {
 
 /// Builds the table expression `webhook_rows`, which has the bound rows with `width` text columns
 /// and their `number`.
-fn rows_of(width: usize) -> String {
+pub(super) fn rows_of(width: usize) -> String {
     let arrays: Vec<String> = (1..=width)
         .map(|number| {
             if number == 1 {
@@ -254,12 +255,36 @@ fn rows_of(width: usize) -> String {
     )
 }
 
-/// Creates a query, and binds the first `width` columns of the rows as arrays of text.
-fn bound<'q>(
+/// Runs a statement that selects the `number` of some of the bound rows. Returns their indexes.
+pub(super) async fn numbers_of(
+    db: &mut PgConnection,
+    sql: &str,
+    rows: &[Vec<Value<'_>>],
+) -> Result<Vec<usize>, DbError> {
+    let width = rows.first().map_or(0, Vec::len);
+    let query = with_columns(sql, width, |index| rows.iter().map(move |row| row[index]));
+    let numbers = query.fetch_all(db).await?;
+    numbers.iter().map(index_of).collect()
+}
+
+/// Returns the index of the bound row whose `number` is a result's first column.
+fn index_of(result: &PgRow) -> Result<usize, DbError> {
+    usize::try_from(result.try_get::<i64, _>(0)? - 1).map_err(|_| DbError::Gone)
+}
+
+/// Creates a query, and binds the first `width` columns of the rows.
+fn bound(sql: &str, width: usize, rows: &[&ConvertedRow<'_>]) -> PostgresQuery {
+    with_columns(sql, width, |index| {
+        rows.iter().map(move |row| row.cell(index).as_value())
+    })
+}
+
+/// Creates a query, and binds `width` columns as arrays of text.
+fn with_columns<'v, C: Iterator<Item = Value<'v>>>(
     sql: &str,
     width: usize,
-    rows: &[&ConvertedRow<'_>],
-) -> sqlx::query::Query<'q, sqlx::Postgres, sqlx::postgres::PgArguments> {
+    column: impl Fn(usize) -> C,
+) -> PostgresQuery {
     let text = |value| match value {
         Value::Int(value) => Some(Cow::Owned(value.to_string())),
         Value::Text(value) => Some(Cow::Borrowed(value)),
@@ -267,7 +292,6 @@ fn bound<'q>(
     };
     let query = sqlx::query(AssertSqlSafe(sql.to_owned()));
     (0..width).fold(query, |query, index| {
-        let column = rows.iter().map(|row| text(row.cell(index).as_value()));
-        query.bind(column.collect::<Vec<_>>())
+        query.bind(column(index).map(text).collect::<Vec<_>>())
     })
 }

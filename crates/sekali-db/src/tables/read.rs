@@ -1,9 +1,10 @@
-//! Reads one row of a user's table for display, and compares it with the values that events wrote.
+//! Reads rows of a user's table as text, and compares one with the values that events wrote.
 //! It locks nothing.
 
 use std::borrow::Cow;
 
 use super::TableWriter;
+use super::key_search::KeySearch;
 use super::targets::ConvertedRow;
 use crate::conn::dialect::{quote, vendor};
 use crate::conn::{Conn, Row};
@@ -14,6 +15,9 @@ use crate::transaction::Transaction;
 
 /// Longer values are truncated.
 const MAX_CHARS: usize = 2_000;
+
+/// The values of a row, as text or null.
+pub type RowTexts = Vec<Option<String>>;
 
 /// Reads the columns of `write` from the row that has the key of `expected`.
 pub struct ReadRow {
@@ -54,8 +58,9 @@ impl Transaction for ReadRow {
         }
         let expected = expected.map_err(|problem| Error::Conflict { problem })?;
 
+        let sql = write.select_sql(conn, Some(MAX_CHARS)).await;
         let texts = write
-            .select_texts(conn, &expected, Some(MAX_CHARS))
+            .select_texts(conn, &sql.step(Self::STEP)?, &expected)
             .await
             .step(Self::STEP)?;
 
@@ -74,25 +79,41 @@ impl Transaction for ReadRow {
 }
 
 impl TableWriter {
-    /// Reads the written columns as text, from the row that has the key of `row`.
+    /// Reads the written columns as text, from the row that has the key of each of `rows`.
     pub async fn read_texts(
         &self,
         conn: &mut Conn<'_>,
-        row: &ConvertedRow<'_>,
-    ) -> Result<Option<Vec<Option<String>>>, DbError> {
-        self.select_texts(conn, row, None).await
+        rows: &[ConvertedRow<'_>],
+    ) -> Result<Vec<Option<RowTexts>>, DbError> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !conn.is_local() {
+            let search = KeySearch {
+                columns: &Vec::from_iter(self.columns.names().cloned()),
+                locks: false,
+                read: |row| Ok(texts(row)),
+            };
+            return self.search_on_server(conn, &search, rows).await;
+        }
+
+        let sql = self.select_sql(conn, None).await?;
+        let mut found = Vec::with_capacity(rows.len());
+        for row in rows {
+            found.push(self.select_texts(conn, &sql, row).await?);
+        }
+        Ok(found)
     }
 
     async fn select_texts(
         &self,
         conn: &mut Conn<'_>,
+        sql: &str,
         row: &ConvertedRow<'_>,
-        max_chars: Option<usize>,
-    ) -> Result<Option<Vec<Option<String>>>, DbError> {
-        let sql = self.select_sql(conn, max_chars).await?;
+    ) -> Result<Option<RowTexts>, DbError> {
         let key = self.bound_key(conn, row);
         let key: Vec<_> = key.iter().map(Cell::as_value).collect();
-        conn.fetch_one(&sql, &key, |found| Ok(texts(found))).await
+        conn.fetch_one(sql, &key, |found| Ok(texts(found))).await
     }
 
     async fn select_sql(
@@ -166,7 +187,7 @@ pub(super) fn as_text(conn: &Conn<'_>, column: &str) -> String {
 /// Returns a row's values. The application may have stored bytes that are not valid text.
 /// Such a value is read as `\u{fffd}`.
 #[expect(clippy::disallowed_methods, reason = "the columns are the user's")]
-pub(super) fn texts(row: &Row<'_>) -> Vec<Option<String>> {
+pub(super) fn texts(row: &Row<'_>) -> RowTexts {
     let text = |index| {
         row.opt_text(index)
             .unwrap_or_else(|_| Some(char::REPLACEMENT_CHARACTER.into()))

@@ -34,7 +34,7 @@
 //! event is rolled back as after any other failure, but then waits for the row without using up an
 //! attempt.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use sekali_db::Conn;
@@ -49,7 +49,7 @@ use super::decide::settlement::{
 };
 use super::load::{EventWithValues, SnapshotLoader, readable_ahead};
 use super::prepare::MatchedEvent;
-use super::write::messages::{MessageBuffer, PendingMessage, derives_ids};
+use super::write::messages::{MessageBuffer, PendingMessage};
 use super::write::{
     EffectResult, EventEffect, RowsChanged, WriteBuffer, WriteStep, steps, take_transition,
 };
@@ -59,7 +59,6 @@ use crate::store::{
 };
 
 mod answers;
-mod equal_rows;
 pub(super) mod outcome;
 mod savepoints;
 mod successors;
@@ -170,6 +169,7 @@ impl<'e> Batch<'e> {
         // On SQLite a query needs no round trip, so assuming that rows exist would save nothing.
         let checks_rows_first = conn.is_local() || options.checks_rows_first;
 
+        let matched = events.iter().map(|event| event.matched).collect();
         Ok(Self {
             events,
             loader,
@@ -191,7 +191,7 @@ impl<'e> Batch<'e> {
             saved_statuses: 0,
             woken: 0,
             attempts: Vec::with_capacity(events.len()),
-            messages: MessageBuffer::default(),
+            messages: MessageBuffer::for_events(conn, matched).await?,
         })
     }
 
@@ -320,11 +320,10 @@ impl<'e> Batch<'e> {
             // found no row. The event's status is then derived again. It keeps its message unless
             // the new status has one.
             let mut decisions = attempt.effects;
-            let mut has_results = false;
-            for result in results.extract_if(.., |result| result.event_index == outcome.index) {
-                has_results = true;
-                note_result(matched, &mut decisions, result);
-            }
+            let is_own = |result: &mut EffectResult| result.event_index == outcome.index;
+            let own_results = Vec::from_iter(results.extract_if(.., is_own));
+            let has_results = !own_results.is_empty();
+            note_results(matched, &mut decisions, own_results);
             if has_results && let Some(comparison) = &attempt.comparison {
                 let revised = status_update(matched, &decisions, comparison);
                 outcome.update = StatusUpdate {
@@ -391,8 +390,7 @@ impl<'e> Batch<'e> {
             checks_rows_first: self.checks_rows_first,
             has_version_conflict: self.has_version_conflict(matched),
         });
-        let mut decision =
-            decide(conn, &mut self.loader, &mut self.writes, index, event, mode).await?;
+        let decision = decide(conn, &mut self.loader, &mut self.writes, index, event, mode).await?;
         let comparison = decision.comparison;
 
         // All values are converted before the first write, so an event with a bad value has nothing
@@ -420,11 +418,6 @@ impl<'e> Batch<'e> {
             }
         }
 
-        let mut rows_before = Vec::new();
-        if matched.event.before_replay.is_some() {
-            rows_before = self.read_rows_before(conn, index, &steps).await?;
-        }
-
         self.writes.begin_event(conn, event.for_order.key()).await?;
         for (plan_index, step) in steps {
             let owner = EventEffect::new(index, matched, plan_index);
@@ -433,9 +426,6 @@ impl<'e> Batch<'e> {
         }
         if self.checks_rows_first {
             self.writes.flush_event(conn).await?;
-        }
-        for plan_index in self.plans_with_equal_rows(conn, &rows_before).await? {
-            decision.effects[plan_index].leave_rows_equal();
         }
 
         // The next event is decided against the order as this event leaves it.
@@ -492,7 +482,7 @@ impl<'e> Batch<'e> {
                 effect: owner.effect,
                 planned,
                 is_stale,
-                has_derived_id: derives_ids(conn, matched).await?,
+                has_derived_id: self.messages.earlier.derives_ids(matched.event.seq),
             }),
             WriteStep::Handler(handler) => {
                 let (headers, body) = matched.payload.clone().unwrap_or_default();
@@ -540,17 +530,34 @@ impl<'e> Batch<'e> {
     }
 }
 
-/// Adds what a write has found out to the decision about its effect.
-fn note_result(matched: &MatchedEvent, decisions: &mut [EffectDecision<'_>], result: EffectResult) {
-    let decision = &mut decisions[result.plan_index];
-    let effect = matched.effect(result.plan_index);
-    match result.rows {
-        RowsChanged::OneAbsent => decision.miss_row(),
-        RowsChanged::OneDeleted => {
-            decision.lacks_deleted_row(effect.key().map_or("", |key| key.table()))
+/// Adds what an event's writes have found out to the decisions about its effects.
+fn note_results(
+    matched: &MatchedEvent,
+    decisions: &mut [EffectDecision<'_>],
+    results: Vec<EffectResult>,
+) {
+    // An effect with a list has changed nothing only if each of its rows is equal.
+    let mut are_all_equal = BTreeMap::new();
+    for result in &results {
+        if let RowsChanged::OneCompared { is_equal } = result.rows {
+            *are_all_equal.entry(result.plan_index).or_insert(true) &= is_equal;
         }
-        RowsChanged::ByStatement(rows) => decision.count_statements(rows),
-        RowsChanged::Unknown => {}
+    }
+    for (plan_index, _) in are_all_equal.into_iter().filter(|(_, is_equal)| *is_equal) {
+        decisions[plan_index].leave_rows_equal();
+    }
+
+    for result in results {
+        let decision = &mut decisions[result.plan_index];
+        let effect = matched.effect(result.plan_index);
+        match result.rows {
+            RowsChanged::OneAbsent => decision.miss_row(),
+            RowsChanged::OneDeleted => {
+                decision.lacks_deleted_row(effect.key().map_or("", |key| key.table()))
+            }
+            RowsChanged::ByStatement(rows) => decision.count_statements(rows),
+            RowsChanged::OneCompared { .. } | RowsChanged::Unknown => {}
+        }
     }
 }
 

@@ -242,22 +242,26 @@ pub(crate) fn prepare(
     prepare_for(sources.get(&event.source), event, is_answered, |_| true)
 }
 
-/// Reads a stored event and plans the wanted effects, with the type and entity that the event would
-/// get today.
-///
-/// Returns `None` if the event or its body is gone, or if preparing it fails.
+/// Reads a stored event and plans it like [`prepare_again`].
 pub(crate) async fn prepare_stored(
     conn: &mut Conn<'_>,
     source: &Arc<Source>,
     seq: i64,
     is_wanted: WantedEffects,
 ) -> sekali_db::error::Result<Option<MatchedEvent>> {
-    let Some(mut event) = find_event(conn, seq).await? else {
-        return Ok(None);
-    };
-    let Some(body) = event.body.clone() else {
-        return Ok(None);
-    };
+    let event = find_event(conn, seq).await?;
+    Ok(event.and_then(|event| prepare_again(source, event, is_wanted)))
+}
+
+/// Plans the wanted effects of a stored event, with the type and entity that it would get today.
+///
+/// Returns `None` if its body is gone, or if preparing it fails.
+pub(crate) fn prepare_again(
+    source: &Arc<Source>,
+    mut event: ClaimedEvent,
+    is_wanted: WantedEffects,
+) -> Option<MatchedEvent> {
+    let body = event.body.clone()?;
 
     let mapping = &source.mapping;
     let (event_type, new_entity) = mapping.look(&headers::read(&event.headers), &body, |reader| {
@@ -278,11 +282,9 @@ pub(crate) async fn prepare_stored(
     }
 
     let is_answered = true;
-    let Ok(mut matched) = prepare_for(Some(source), event, is_answered, is_wanted) else {
-        return Ok(None);
-    };
+    let mut matched = prepare_for(Some(source), event, is_answered, is_wanted).ok()?;
     matched.remapped.new_entity = new_entity;
-    Ok(Some(matched))
+    Some(matched)
 }
 
 /// Checks an event and plans the wanted effects.

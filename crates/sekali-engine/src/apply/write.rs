@@ -11,6 +11,7 @@
 //! | `outcome`, `failures`               | say what became of a write, and which event a failure belongs to |
 
 mod buffer;
+pub(crate) mod earlier_runs;
 mod failures;
 pub(crate) mod messages;
 mod outcome;

@@ -1,7 +1,7 @@
 //! Attempt rows: one for every try at applying an event, with the decision of each effect.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::reason::{Reason, Status};
 use sekali_order::PastAttempt;
@@ -126,24 +126,44 @@ pub(super) fn decode_decisions<T: DeserializeOwned>(seq: i64, json: &str) -> Vec
 
 /// Reads an event's attempts and replays, oldest first.
 pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAttempt>> {
-    // Rows with `attempt = 0` record an operator's actions. Of those, only replays are read.
-    const ALL: &str = "select started_at, attempt, status, reason, decisions from webhook_attempts \
-        where inbox_seq = ? and (attempt > 0 or reason = 'replayed') order by id";
+    let mut found = read_attempts_of_each(conn, &[seq]).await?;
+    Ok(found.pop().unwrap_or_default())
+}
 
-    let values = [seq.into()];
-    let attempts = conn.query(ALL, &values, |row| {
+/// Reads the attempts and replays of each event, oldest first.
+pub(crate) async fn read_attempts_of_each(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+) -> Result<Vec<Vec<PastAttempt>>> {
+    // Rows with `attempt = 0` record an operator's actions. Of those, only replays are read.
+    static ALL: Select = Select::new(
+        "inbox_seq, decisions, attempt, status, started_at, reason, id",
+        "webhook_attempts",
+        "inbox_seq = {0} and (attempt > 0 or reason = 'replayed')",
+        &[Kind::Int],
+    );
+
+    let seqs: ValueRows<'_> = seqs.iter().copied().collect();
+    let attempts = conn.select_each(&ALL, &seqs, |row| {
         let decisions: Vec<RecordedDecision> =
-            decode_decisions(seq, &row.get::<String>("decisions")?);
+            decode_decisions(row.get("inbox_seq")?, &row.get::<String>("decisions")?);
         let is_replay = row.get::<i64>("attempt")? == 0;
         let status = row.get("status")?;
         let has_run = !is_replay && status == Some(Status::Processed);
-        Ok(PastAttempt {
+        let attempt = PastAttempt {
             started_at_ms: row.get("started_at")?,
             was_newest: has_run && decisions.iter().all(|decision| !decision.stale),
             is_replay,
             status,
             reason: row.get("reason")?,
-        })
+        };
+        Ok((row.get::<i64>("id")?, attempt))
     });
-    attempts.await.step("read the attempts of an event")
+
+    let oldest_first = |mut attempts: Vec<(i64, PastAttempt)>| {
+        attempts.sort_by_key(|(id, _)| *id);
+        attempts.into_iter().map(|(_, attempt)| attempt).collect()
+    };
+    let attempts = attempts.await.step("read the attempts of events")?;
+    Ok(attempts.into_iter().map(oldest_first).collect())
 }

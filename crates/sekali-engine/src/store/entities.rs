@@ -22,6 +22,9 @@ pub fn decode_origins(key: &EntityKey, state: &EntityState) -> Result<EntityOrig
         .map_err(|cause| undecodable::entity(key, &cause))
 }
 
+/// Matches the entity whose [`columns`] are the first values of a bulk statement's row.
+pub const OF_ENTITY: &str =
+    "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}";
 const KEY: &[Kind] = &[Kind::Key, Kind::Key, Kind::Key, Kind::Key];
 
 /// Creates an entity's row without a position, so that there is a row to lock.
@@ -44,7 +47,7 @@ const fn by_key() -> Select {
     Select::new(
         "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, shared_at",
         "webhook_entities",
-        "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
+        OF_ENTITY,
         KEY,
     )
 }
@@ -126,11 +129,7 @@ async fn select(
     query: &'static Select,
     keys: &[EntityKey],
 ) -> Result<HashMap<usize, EntityState>> {
-    let mut rows = ValueRows::with_capacity(4, keys.len());
-    for key in keys {
-        rows.push(columns(key));
-    }
-
+    let rows = key_rows(keys);
     let states = conn.select_all(query, &rows, |index, row| {
         let position = match row.get("last_event_id")? {
             Some(event_id) => Some(Position {
@@ -232,6 +231,15 @@ pub async fn save_entities(
         .await
         .step("save entities")
         .map(drop)
+}
+
+/// Returns the [`columns`] of each entity, as the rows of a bulk statement.
+pub fn key_rows(keys: &[EntityKey]) -> ValueRows<'_> {
+    let mut rows = ValueRows::with_capacity(4, keys.len());
+    for key in keys {
+        rows.push(columns(key));
+    }
+    rows
 }
 
 /// Returns the values of an entity's key: source, tenant, type and id.

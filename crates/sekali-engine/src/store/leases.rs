@@ -388,20 +388,22 @@ pub(super) fn is_still_leased(row: &NamedRow<'_>, token: Option<&str>) -> Result
     })
 }
 
-/// Reads an event and its payload, regardless of status and lease.
+/// Reads events and their payloads in the given order, regardless of status and lease.
+/// Pruned events are left out.
 pub(super) async fn read_unleased(
     conn: &mut Conn<'_>,
-    seq: i64,
-) -> Result<Option<(Status, ClaimedEvent)>> {
-    let seqs: ValueRows<'_> = std::iter::once(seq).collect();
+    seqs: &[i64],
+) -> Result<Vec<(Status, ClaimedEvent)>> {
+    let seqs: ValueRows<'_> = seqs.iter().copied().collect();
     let no_leases = Leases::default();
-    let found = conn.select_all(&EVENTS, &seqs, |_, row| {
+    let found = conn.select_each(&EVENTS, &seqs, |row| {
         let status = row
             .get::<Option<Status>>("processing_status")?
             .unwrap_or(Status::Received);
         Ok((status, decode_event(row, None, &no_leases)?))
     });
-    Ok(found.await.step("read an event")?.pop())
+    let found = found.await.step("read events")?;
+    Ok(found.into_iter().flatten().collect())
 }
 
 /// Decodes a row of [`EVENTS`]. `token` is set if the event is leased individually.

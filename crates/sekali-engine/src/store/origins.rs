@@ -13,9 +13,9 @@ use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::EntityKey;
-use sekali_order::{AdmissionTime, EntryKey};
+use sekali_order::{AdmissionTime, EntryKey, EventRef};
 
-use super::entities::columns;
+use super::entities::{OF_ENTITY, columns};
 use super::undecodable::read_json;
 
 const fn by_key() -> Select {
@@ -149,7 +149,7 @@ pub(crate) async fn mark_shared(
     static SET_SHARED: Update = Update::new(
         "webhook_entities",
         "shared_at = {4}",
-        "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
+        OF_ENTITY,
         &[Kind::Key, Kind::Key, Kind::Key, Kind::Key, Kind::Int],
     );
 
@@ -219,19 +219,28 @@ pub(crate) async fn was_requeued(conn: &mut Conn<'_>, seq: i64) -> Result<bool> 
     Ok(found.step("read the attempts of an event")?.is_some())
 }
 
-/// Returns the `seq` and arrival time of an event. `key` supplies the source and the tenant.
-pub async fn find_admission(
+/// Returns the `seq` and arrival time of each event, or `None` if it is pruned.
+pub(crate) async fn find_admissions(
     conn: &mut Conn<'_>,
-    key: &EntityKey,
-    event_id: &str,
-) -> Result<Option<AdmissionTime>> {
-    const BY_ID: &str = "select seq, received_at from webhook_inbox where source = ? and scope = ? and event_id = ?";
-    let id = [&*key.source, &key.scope, event_id].map(Value::Text);
-    let found = conn.query_one(BY_ID, &id, |row| {
+    events: &[EventRef],
+) -> Result<Vec<Option<AdmissionTime>>> {
+    static BY_ID: Select = Select::new(
+        "seq, received_at",
+        "webhook_inbox",
+        "source = {0} and scope = {1} and event_id = {2}",
+        &[Kind::Key; 3],
+    );
+    let mut rows = ValueRows::with_capacity(3, events.len());
+    for EventRef { entity, event_id } in events {
+        rows.push([&*entity.source, &entity.scope, event_id].map(Value::Text));
+    }
+
+    let found = conn.select_each(&BY_ID, &rows, |row| {
         Ok(AdmissionTime {
             seq: row.get("seq")?,
             received_at_ms: row.get("received_at")?,
         })
     });
-    found.await.step("find an event by its id")
+    let found = found.await.step("find events by their ids")?;
+    Ok(found.into_iter().map(|mut found| found.pop()).collect())
 }

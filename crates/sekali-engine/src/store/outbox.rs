@@ -298,6 +298,24 @@ async fn insert(
     Ok(seqs.into_iter().zip(nonces).collect())
 }
 
+/// Lists the `seq` of each of these events with the destination of each of its messages.
+pub(crate) async fn read_destinations(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+) -> Result<Vec<(i64, String)>> {
+    static DESTINATIONS: Select = Select::new(
+        "inbox_seq, destination",
+        "webhook_outbox",
+        "inbox_seq = {0}",
+        &[Kind::Int],
+    );
+    let seqs: ValueRows<'_> = seqs.iter().copied().collect();
+    let found = conn.select_all(&DESTINATIONS, &seqs, |_, row| {
+        Ok((row.get("inbox_seq")?, row.get("destination")?))
+    });
+    found.await.step("look for the messages of events")
+}
+
 /// Returns whether an event already has a message for a destination.
 pub(crate) async fn has_message(
     conn: &mut Conn<'_>,

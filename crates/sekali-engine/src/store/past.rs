@@ -1,19 +1,22 @@
 //! Reads stored events and the effects that they had, without leasing them.
 //! Used for replays, for example.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value, from_row};
+use sekali_db::rows::{Select, ValueRows};
+use sekali_db::{Conn, Kind, Transaction, from_row};
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::headers;
 use sekali_model::reason::{Reason, Status};
+use sekali_order::{EntityState, EventRef};
 
 use super::attempts::{RecordedDecision, decode_decisions};
-use super::entities::{decode_origins, read_entity};
+use super::entities::{decode_origins, read_entities};
 use super::leases::read_unleased;
+use super::origins::find_admissions;
 
 /// A batch ends once its bodies reach this size. The last body may exceed the limit.
 pub const MAX_BODY_BYTES: usize = 16 << 20;
@@ -24,49 +27,105 @@ pub async fn find_event_seq(
     key: &EntityKey,
     event_id: &str,
 ) -> Result<Option<i64>> {
-    const BY_ID: &str =
-        "select seq from webhook_inbox where source = ? and scope = ? and event_id = ?";
-    let id = [&*key.source, &key.scope, event_id].map(Value::Text);
-    conn.query_value::<i64>(BY_ID, &id)
-        .await
-        .step("find an event by its id")
+    let found = find_admissions(conn, &[EventRef::new(key, event_id)]).await?;
+    Ok(found.into_iter().flatten().next().map(|found| found.seq))
 }
 
-/// Returns an event's entity and status. If the event has no entity, the id in the key is empty.
-pub async fn find_entity(
+/// Returns the entity and status of each event that is still stored, by `seq`.
+/// If an event has no entity, the id in its key is empty.
+pub async fn find_entities(
     conn: &mut Conn<'_>,
-    seq: i64,
-) -> Result<Option<(EntityKey, Option<Status>)>> {
-    const ENTITY: &str = "select source, scope, entity_type, entity_id, processing_status from webhook_inbox where seq = ?";
-    let values = [seq.into()];
-    let found = conn.query_one(ENTITY, &values, |row| {
+    seqs: impl IntoIterator<Item = i64>,
+) -> Result<HashMap<i64, (EntityKey, Option<Status>)>> {
+    static ENTITY: Select = Select::new(
+        "seq, source, scope, entity_type, entity_id, processing_status",
+        "webhook_inbox",
+        "seq = {0}",
+        &[Kind::Int],
+    );
+    let seqs = ValueRows::from_iter(seqs);
+    let found = conn.select_all(&ENTITY, &seqs, |_, row| {
+        let seq = row.get("seq")?;
         let key = from_row!(row => EntityKey {
             source: row.get::<String>("source")?.into(),
             scope, entity_type, entity_id,
         });
-        Ok((key, row.get("processing_status")?))
+        Ok((seq, (key, row.get("processing_status")?)))
     });
-    found.await.step("read an event")
+    Ok(found.await.step("read events")?.into_iter().collect())
 }
 
-/// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
-///
-/// A damaged body is logged and left out, so that it cannot influence the decision about another
-/// event.
+/// Reads one event like [`EventPages`]. Returns `None` if it was pruned.
 pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
-    let Some((_, mut event)) = read_unleased(conn, seq).await? else {
-        return Ok(None);
-    };
-    if is_damaged(&event) {
-        tracing::error!(
-            target: "sekali::store",
-            event = "event.body_damaged",
-            seq,
-            "a stored body is damaged, so events of the same time may be applied in the wrong order; restore it from a backup"
-        );
-        event.body = None;
+    let page = EventPages::new(&[seq]).next(conn).await?;
+    Ok(page.and_then(|mut events| events.pop()))
+}
+
+/// Reads events with their bodies, regardless of status, in pages of at most [`MAX_BODY_BYTES`].
+pub struct EventPages<'s> {
+    unread: &'s [i64],
+}
+
+impl<'s> EventPages<'s> {
+    const MAX_LEN: usize = 500;
+
+    /// Starts at the first of these sequence numbers.
+    pub fn new(seqs: &'s [i64]) -> Self {
+        Self { unread: seqs }
     }
-    Ok(Some(event))
+
+    /// Reads the next events, without those that were pruned. Returns `None` after the last page.
+    ///
+    /// A damaged body is logged and left out, so that it cannot influence the decision about
+    /// another event.
+    pub async fn next(&mut self, conn: &mut Conn<'_>) -> Result<Option<Vec<ClaimedEvent>>> {
+        if self.unread.is_empty() {
+            return Ok(None);
+        }
+        let most = &self.unread[..self.unread.len().min(Self::MAX_LEN)];
+        let (page, rest) = self.unread.split_at(page_len(conn, most).await?);
+        self.unread = rest;
+
+        let mut events = Vec::with_capacity(page.len());
+        for (_, mut event) in read_unleased(conn, page).await? {
+            if is_damaged(&event) {
+                tracing::error!(
+                    target: "sekali::store",
+                    event = "event.body_damaged",
+                    seq = event.seq,
+                    "a stored body is damaged, so events of the same time may be applied in the wrong order; restore it from a backup"
+                );
+                event.body = None;
+            }
+            events.push(event);
+        }
+        Ok(Some(events))
+    }
+}
+
+/// Returns how many of `seqs` to read at once: up to the one whose body reaches [`MAX_BODY_BYTES`].
+pub async fn page_len(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<usize> {
+    static SIZE: Select = Select::new(
+        "coalesce(raw_bytes, length(body)) as body_bytes",
+        "webhook_payloads",
+        "seq = {0}",
+        &[Kind::Int],
+    );
+    if seqs.len() <= 1 {
+        return Ok(seqs.len());
+    }
+
+    let seqs: ValueRows<'_> = seqs.iter().copied().collect();
+    let sizes = conn.select_each(&SIZE, &seqs, |row| row.get::<Option<i64>>("body_bytes"));
+    let sizes = sizes.await.step("read the sizes of bodies")?;
+
+    let mut bytes: i64 = 0;
+    let fitting = sizes.into_iter().take_while(|size| {
+        let has_room = bytes < MAX_BODY_BYTES as i64;
+        bytes = bytes.saturating_add(size.iter().flatten().sum());
+        has_room
+    });
+    Ok(fitting.count())
 }
 
 /// Returns whether the body lacks the hash with which it arrived, or the headers cannot be decoded.
@@ -90,21 +149,24 @@ pub struct UnleasedEvent {
 
 impl UnleasedEvent {
     /// Completes an event with what its entity's row says about it, and checks it for damage.
-    async fn read(conn: &mut Conn<'_>, status: Status, mut event: ClaimedEvent) -> Result<Self> {
+    fn new(
+        status: Status,
+        mut event: ClaimedEvent,
+        entities: &BTreeMap<EntityKey, EntityState>,
+    ) -> Self {
         let mut is_superseded = false;
         let mut damage = None;
-        if let Some(key) = event.entity() {
-            let state = read_entity(conn, &key).await?;
-            let origins = decode_origins(&key, &state);
+        if let Some((key, state)) = event.entity().and_then(|key| entities.get_key_value(&key)) {
+            let origins = decode_origins(key, state);
             damage = origins.as_ref().err().map(|error| chain(error));
 
             // No sender has sent an imported object.
             // So if one set the position, the sender's newest event counts instead.
-            let latest = match state.position {
+            let latest = match &state.position {
                 Some(position) if position.is_import() => {
                     origins.ok().and_then(|origins| origins.last_sent)
                 }
-                position => position,
+                position => position.clone(),
             };
             is_superseded = latest.is_some_and(|latest| latest.event_id != event.position.event_id);
         }
@@ -114,12 +176,12 @@ impl UnleasedEvent {
             damage = Some(Reason::PayloadDamaged.sentence().to_owned());
         }
 
-        Ok(Self {
+        Self {
             event,
             status,
             is_superseded,
             damage,
-        })
+        }
     }
 }
 
@@ -135,21 +197,13 @@ impl Transaction for ReadPast {
     const STEP: &'static str = "read events to replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<UnleasedEvent>, usize)> {
-        let mut events = Vec::new();
-        let mut bytes = 0;
-        let mut consumed = 0;
-        for seq in &self.seqs {
-            if bytes >= MAX_BODY_BYTES {
-                break;
-            }
-            consumed += 1;
-            let Some((status, event)) = read_unleased(conn, *seq).await? else {
-                continue;
-            };
-            bytes += event.body.as_ref().map_or(0, |body| body.len());
-            events.push(UnleasedEvent::read(conn, status, event).await?);
-        }
-        Ok((events, consumed))
+        let consumed = page_len(conn, &self.seqs).await?;
+        let found = read_unleased(conn, &self.seqs[..consumed]).await?;
+        let keys = Vec::from_iter(found.iter().filter_map(|(_, event)| event.entity()));
+        let entities = read_entities(conn, keys.into_iter()).await?;
+
+        let complete = |(status, event)| UnleasedEvent::new(status, event, &entities);
+        Ok((found.into_iter().map(complete).collect(), consumed))
     }
 }
 
@@ -168,33 +222,45 @@ impl Transaction for ReadAppliedEffects {
     const STEP: &'static str = "read which effects events had";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let mut effects = HashMap::new();
-        for seq in &self.seqs {
-            let applied: AppliedEffects = read_decisions(conn, *seq)
-                .await?
-                .filter(RecordedDecision::has_run)
-                .map(|stored| (stored.effect, stored.columns))
-                .collect();
-            effects.insert(*seq, applied);
-        }
-        Ok(effects)
+        let applied = |decisions: Vec<RecordedDecision>| {
+            let ran = decisions.into_iter().filter(RecordedDecision::has_run);
+            ran.map(|stored| (stored.effect, stored.columns)).collect()
+        };
+        let decisions = read_decisions(conn, &self.seqs).await?.into_iter();
+        Ok(self
+            .seqs
+            .iter()
+            .copied()
+            .zip(decisions.map(applied))
+            .collect())
     }
 }
 
 /// Reads the names of the effects that an event's attempts have run or skipped.
 pub(crate) async fn read_considered_effects(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<String>> {
-    let decisions = read_decisions(conn, seq).await?;
+    let decisions = read_decisions(conn, &[seq]).await?.into_iter().flatten();
     Ok(decisions.map(|decision| decision.effect).collect())
 }
 
-/// Reads the decisions of the attempts that applied an event, newest first.
-async fn read_decisions(
-    conn: &mut Conn<'_>,
-    seq: i64,
-) -> Result<impl Iterator<Item = RecordedDecision> + use<>> {
-    const DECISIONS: &str = "select decisions from webhook_attempts where inbox_seq = ? and status = 'processed' \
-        order by id desc limit 50";
-    let attempts = conn.query_column::<String>(DECISIONS, &[seq.into()]).await;
-    let attempts = attempts.step(ReadAppliedEffects::STEP)?.into_iter();
-    Ok(attempts.flat_map(move |json| decode_decisions(seq, &json)))
+/// Reads, for each event, the decisions of the attempts that applied it, newest first.
+async fn read_decisions(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<Vec<RecordedDecision>>> {
+    static DECISIONS: Select = Select::new(
+        "id, inbox_seq, decisions",
+        "webhook_attempts",
+        "inbox_seq = {0} and status = 'processed'",
+        &[Kind::Int],
+    );
+    let seqs: ValueRows<'_> = seqs.iter().copied().collect();
+    let attempts = conn.select_each(&DECISIONS, &seqs, |row| {
+        let id: i64 = row.get("id")?;
+        let seq = row.get("inbox_seq")?;
+        Ok((id, decode_decisions(seq, &row.get::<String>("decisions")?)))
+    });
+
+    let newest_first = |mut attempts: Vec<(i64, Vec<RecordedDecision>)>| {
+        attempts.sort_by_key(|(id, _)| std::cmp::Reverse(*id));
+        attempts.into_iter().flat_map(|(_, all)| all).collect()
+    };
+    let attempts = attempts.await.step(ReadAppliedEffects::STEP)?;
+    Ok(attempts.into_iter().map(newest_first).collect())
 }

@@ -2,13 +2,13 @@
 //! Each gets an attempt row, which appears in its history.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::rows::{Select, ValueRows};
+use sekali_db::rows::{BulkWrite, Select, Update, ValueRows, placeholders};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, Status};
 use sekali_model::replayed::StateBeforeReplay;
 
-use super::attempts::{Attempt, insert_attempts};
+use super::attempts::{self, Attempt};
 
 /// Retries events now: dead letters, events that wait for a retry, and events that an application
 /// refused.
@@ -35,23 +35,12 @@ pub(super) enum Requeue {
     },
 }
 
-/// Schedules an event with a fresh count of attempts, if its status is unchanged and its payload
-/// still exists.
-///
-/// Parameters: reason, due time, those of `$also`, `seq`, expected status.
-macro_rules! requeue {
-    ($also:literal) => {
-        concat!(
-            "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
-             next_attempt_at = ?, lease_until = null, lease_holder = null, error_message = null, processed_at = null",
-            $also,
-            " where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)"
-        )
-    };
-}
-
-const STATE: &str =
-    "select processing_status, event_id, attempts, status_reason from webhook_inbox where seq = ?";
+static STATE: Select = Select::new(
+    "processing_status, event_id, attempts, status_reason",
+    "webhook_inbox",
+    "seq = {0}",
+    &[Kind::Int],
+);
 
 /// An event's state before an operator action.
 #[derive(Clone, Debug)]
@@ -74,77 +63,136 @@ impl Transaction for Redrive {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
-        let mut requeued = 0;
-        let mut first_conflict = None;
-        for seq in &self.seqs {
-            match self.retry(conn, *seq, now_ms).await {
-                Ok(()) => requeued += 1,
-                Err(error @ Error::Conflict { .. }) => {
-                    first_conflict.get_or_insert(error);
+        let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
+        let states = conn.select_each(&STATE, &rows, stored_state).await;
+
+        let mut events = Vec::new();
+        let mut first_problem = None;
+        for (seq, mut state) in self.seqs.iter().zip(states.step(Self::STEP)?) {
+            let state = state.pop().ok_or_else(|| not_found(*seq))?;
+            let problem = match state.retryable_status() {
+                Ok(status) => {
+                    events.push(RequeuedEvent {
+                        seq: *seq,
+                        status,
+                        how: Requeue::Retry,
+                    });
+                    format!("the payload of {} is gone", state.event_id)
                 }
-                Err(error) => return Err(error),
-            }
+                Err(problem) => problem,
+            };
+            first_problem.get_or_insert(problem);
         }
 
-        match first_conflict {
-            Some(error) if requeued == 0 => Err(error),
+        let requeued = requeue(conn, events, self.note.as_deref(), now_ms).await?;
+        match first_problem {
+            Some(problem) if requeued == 0 => Err(Error::Conflict { problem }),
             _ => Ok(requeued),
         }
     }
 }
 
-impl Redrive {
-    /// Queues one event. Fails with [`Error::Conflict`] if the event is not eligible.
-    async fn retry(&self, conn: &mut Conn<'_>, seq: i64, now_ms: i64) -> Result<()> {
-        let state = read_state(conn, seq).await?;
-        let status = state
-            .retryable_status()
-            .map_err(|problem| Error::Conflict { problem })?;
-
-        let note = self.note.as_deref();
-        if !requeue(conn, (seq, status), &Requeue::Retry, note, now_ms).await? {
-            let problem = format!("the payload of {} is gone", state.event_id);
-            return Err(Error::Conflict { problem });
-        }
-        Ok(())
-    }
+/// An event to queue again.
+pub(super) struct RequeuedEvent {
+    pub(super) seq: i64,
+    /// The status by which it was chosen.
+    pub(super) status: Status,
+    pub(super) how: Requeue,
 }
 
-/// Queues an event, and records that in its history.
-/// Returns `false` if the event no longer has this status, or its payload is gone.
+/// Schedules an event with a fresh count of attempts.
+///
+/// Parameters: `seq`, reason, due time, and those of `$also`.
+macro_rules! requeue {
+    ($also:literal, $kinds:expr) => {
+        Update::new(
+            "webhook_inbox",
+            concat!(
+                "processing_status = 'received', status_reason = {1}, attempts = 0, next_attempt_at = {2}, \
+                 lease_until = null, lease_holder = null, error_message = null, processed_at = null",
+                $also
+            ),
+            "seq = {0}",
+            $kinds,
+        )
+    };
+}
+static RETRY: Update = requeue!("", &[Kind::Int, Kind::Key, Kind::Int]);
+static REPLAY: Update = requeue!(
+    ", response = null, chosen_effects = {3}, state_before_replay = {4}",
+    &[Kind::Int, Kind::Key, Kind::Int, Kind::Text, Kind::Text]
+);
+
+/// Queues events, and records that in their histories. Returns how many it queued.
+/// It leaves out an event that no longer has its status, or whose payload is gone.
 pub(super) async fn requeue(
     conn: &mut Conn<'_>,
-    (seq, status): (i64, Status),
-    how: &Requeue,
+    mut events: Vec<RequeuedEvent>,
     note: Option<&str>,
     now_ms: i64,
-) -> Result<bool> {
-    let (sql, reason, also) = match how {
-        Requeue::Retry => (requeue!(""), Reason::Redriven, Vec::new()),
-        Requeue::Replay { effects, before } => {
-            let effects = effects.as_ref().map(|names| serde_json::json!(names));
-            let before = before.as_ref().map(|state| serde_json::json!(state));
-            (
-                requeue!(", response = null, chosen_effects = ?, state_before_replay = ?"),
-                Reason::Replayed,
-                Vec::from([effects, before].map(|json| json.map(|json| json.to_string()))),
-            )
-        }
-    };
+) -> Result<usize> {
+    static LOCK: Select = Select::new(
+        "processing_status, (select count(*) from webhook_payloads p where p.seq = webhook_inbox.seq) as has_payload",
+        "webhook_inbox",
+        "seq = {0}",
+        &[Kind::Int],
+    )
+    .locking();
+    events.sort_by_key(|event| event.seq);
+    events.dedup_by_key(|event| event.seq);
+    let seqs: ValueRows<'_> = events.iter().map(|event| event.seq).collect();
+    let locked = conn.select_all(&LOCK, &seqs, |index, row| {
+        let event = &events[index];
+        let is_unchanged = row.get::<Option<Status>>("processing_status")? == Some(event.status);
+        Ok((is_unchanged && row.get("has_payload")?).then_some(event))
+    });
+    let events = Vec::from_iter(locked.await.step(Redrive::STEP)?.into_iter().flatten());
 
-    let mut values = vec![Value::Text(reason.code()), now_ms.into()];
-    values.extend(also.iter().map(|json| Value::from(json.as_deref())));
-    values.extend([seq.into(), Value::Text(status.code())]);
-    if conn.execute(sql, &values).await.step(Redrive::STEP)? != 1 {
-        return Ok(false);
+    let saved = Vec::from_iter(events.iter().map(|event| event.how.saved_json()));
+    let mut retried = ValueRows::with_capacity(3, 0);
+    let mut replayed = ValueRows::with_capacity(5, 0);
+    let mut attempts = Vec::with_capacity(events.len());
+    for (event, saved) in events.iter().zip(&saved) {
+        let reason = event.how.reason();
+        let values = [event.seq.into(), Value::Text(reason.code()), now_ms.into()];
+        match event.how {
+            Requeue::Retry => retried.push(values),
+            Requeue::Replay { .. } => {
+                replayed.push_both(values, saved.each_ref().map(|json| json.as_deref().into()))
+            }
+        }
+        attempts.push(Attempt {
+            message: note.map(storable),
+            ..operator_attempt(event.seq, now_ms, Status::Received, reason)
+        });
     }
 
-    let attempt = Attempt {
-        message: note.map(storable),
-        ..operator_attempt(seq, now_ms, Status::Received, reason)
-    };
-    insert_attempts(conn, &[attempt]).await?;
-    Ok(true)
+    let changes = [
+        BulkWrite::update(&RETRY, retried),
+        BulkWrite::update(&REPLAY, replayed),
+        attempts::record(&attempts),
+    ];
+    conn.change_all(&changes).await.step(Redrive::STEP)?;
+    Ok(events.len())
+}
+
+impl Requeue {
+    fn reason(&self) -> Reason {
+        match self {
+            Self::Retry => Reason::Redriven,
+            Self::Replay { .. } => Reason::Replayed,
+        }
+    }
+
+    /// Returns the JSON of a replay's chosen effects, and that of the state before it.
+    fn saved_json(&self) -> [Option<String>; 2] {
+        let Self::Replay { effects, before } = self else {
+            return [None, None];
+        };
+        let effects = effects.as_ref().map(|names| serde_json::json!(names));
+        let before = before.as_ref().map(|state| serde_json::json!(state));
+        [effects, before].map(|json| json.map(|json| json.to_string()))
+    }
 }
 
 impl StoredState {
@@ -261,7 +309,7 @@ impl Transaction for WithoutOvertaken {
         }
 
         let values: Vec<Value<'_>> = seqs.iter().copied().map(Value::Int).collect();
-        let placeholders = vec!["?"; values.len()].join(", ");
+        let placeholders = placeholders(values.len());
         let sql = format!(
             "select seq from webhook_inbox where seq in ({placeholders}) and {IS_OVERTAKEN}"
         );
@@ -282,14 +330,17 @@ pub(super) fn stored_state(row: &NamedRow<'_>) -> Result<StoredState, DbError> {
 
 /// Reads the state of an event. Fails if there is no such event.
 pub async fn read_state(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
-    let values = [seq.into()];
-    conn.query_one(STATE, &values, stored_state)
-        .await
-        .step("read an event's status")?
-        .ok_or_else(|| Error::NotFound {
-            what: "event",
-            name: format!("number {seq}"),
-        })
+    let rows = ValueRows::from_iter([seq]);
+    let found = conn.select_all(&STATE, &rows, |_, row| stored_state(row));
+    let mut found = found.await.step("read an event's status")?;
+    found.pop().ok_or_else(|| not_found(seq))
+}
+
+fn not_found(seq: i64) -> Error {
+    Error::NotFound {
+        what: "event",
+        name: format!("number {seq}"),
+    }
 }
 
 /// Creates the attempt row that records an operator action.

@@ -1,27 +1,48 @@
 //! Lists the events of one entity, without their bodies.
 
-use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Value};
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
+use sekali_db::rows::Select;
+use sekali_db::{Conn, Kind, NamedRow, Value};
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::order::Position;
 use sekali_order::{EventSummary, RECENT_EVENTS};
 
-use super::entities::columns;
+use super::entities::{columns, key_rows};
 use super::leases;
 
-/// Reads an entity's events through the position index.
-///
+const STEP: &str = "read the events of an entity";
+
 /// A reset of the entity adds an attempt row with the reason `entity_reset` to the entity's last
 /// event. So `resets` marks the last event before each reset.
-const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.received_at, \
+const COLUMNS: &str = "i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.received_at, \
     i.processing_status, i.bypass_equal, \
-    (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets \
-    from webhook_positions p join webhook_inbox i on i.seq = p.seq \
-    where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
+    (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets";
+/// An entity's events are found through the position index.
+const TABLES: &str = "webhook_positions p join webhook_inbox i on i.seq = p.seq";
 
 /// Reads an entity's events in arrival order.
 pub async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
-    select(conn, "order by i.seq", &columns(key)).await
+    let mut found = histories(conn, std::slice::from_ref(key)).await?;
+    Ok(found.pop().unwrap_or_default())
+}
+
+/// Reads the events of each entity in arrival order.
+pub(crate) async fn histories(
+    conn: &mut Conn<'_>,
+    keys: &[EntityKey],
+) -> Result<Vec<Vec<EventSummary>>> {
+    static HISTORY: Select = Select::new(
+        COLUMNS,
+        TABLES,
+        "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3}",
+        &[Kind::Key; 4],
+    );
+    let rows = key_rows(keys);
+    let mut found = conn.select_each(&HISTORY, &rows, decode).await.step(STEP)?;
+    for events in &mut found {
+        events.sort_by_key(|event| event.seq);
+    }
+    Ok(found)
 }
 
 /// Reads an entity's recent events, highest version and latest arrival first.
@@ -33,42 +54,35 @@ pub(crate) async fn recent_events(
     key: &EntityKey,
     bounds: [Option<i64>; 2],
 ) -> Result<Vec<EventSummary>> {
-    let suffix = format!(
-        "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit {RECENT_EVENTS}"
+    let sql = format!(
+        "select {COLUMNS} from {TABLES} where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ? \
+         and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit {RECENT_EVENTS}"
     );
     let bounds = bounds.map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
-    select(conn, &suffix, &[&columns(key)[..], &bounds].concat()).await
+    let values = [&columns(key)[..], &bounds].concat();
+    conn.query(&sql, &values, decode).await.step(STEP)
 }
 
-/// Runs [`HISTORY`] with a suffix of further conditions and an order.
-async fn select(
-    conn: &mut Conn<'_>,
-    suffix: &str,
-    values: &[Value<'_>],
-) -> Result<Vec<EventSummary>> {
-    let sql = format!("{HISTORY} {suffix}");
-    let events = conn.query(&sql, values, |row| {
-        Ok(EventSummary {
-            seq: row.get("seq")?,
-            event_type: row.get("event_type")?,
-            position: Position {
-                version: row.get("source_version")?,
-                occurred_at: row.get("occurred_at")?,
-                rank: row.get("type_rank")?,
-                event_id: row.get("event_id")?,
-            },
-            received_at_ms: row.get("received_at")?,
-            status: row.get("processing_status")?,
-            is_accepted_variant: row.get("bypass_equal")?,
-            precedes_reset: row.get("resets")?,
-        })
-    });
-    events.await.step("read the events of an entity")
+fn decode(row: &NamedRow<'_>) -> Result<EventSummary, DbError> {
+    Ok(EventSummary {
+        seq: row.get("seq")?,
+        event_type: row.get("event_type")?,
+        position: Position {
+            version: row.get("source_version")?,
+            occurred_at: row.get("occurred_at")?,
+            rank: row.get("type_rank")?,
+            event_id: row.get("event_id")?,
+        },
+        received_at_ms: row.get("received_at")?,
+        status: row.get("processing_status")?,
+        is_accepted_variant: row.get("bypass_equal")?,
+        precedes_reset: row.get("resets")?,
+    })
 }
 
 /// Reads an event that [`history`] listed. Fails if it no longer exists.
 pub async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedEvent> {
-    let found = leases::read_unleased(conn, seq).await?;
+    let found = leases::read_unleased(conn, &[seq]).await?.pop();
     found
         .map(|(_, event)| event)
         .ok_or_else(|| Error::NotFound {

@@ -114,6 +114,14 @@ pub fn has_had_its_turn(status: Option<Status>) -> bool {
     )
 }
 
+/// Returns the result of [`rank`] for each entity, or all the facts that they lack.
+pub fn rank_each(
+    entities: &[(SourceRules<'_>, &EntityKey)],
+    snapshot: &Snapshot<'_>,
+) -> Result<Vec<Vec<RankedEvent>>> {
+    for_all(entities, |(source, key)| rank(source, key, snapshot))
+}
+
 /// Returns those of an entity's events that have had their turn or are erased, oldest first.
 pub fn rank(
     source: &SourceRules<'_>,

@@ -5,12 +5,11 @@
 //! The rebuild computes PAID, but SHIPPED stays.
 
 use sekali_db::{Cell, Conn};
-use sekali_engine::apply::side_paths::stored::SnapshotLoader;
-use sekali_order::SharedRow;
 use sekali_order::rebuild::ProtectedColumns;
 
 use super::RebuildMode;
-use super::write::{RowWriteFailure, RowWriter};
+use super::plan::{BaseWrite, RowPlanner};
+use super::reads::{NoPlan, RowReads};
 
 /// The columns of a row that a rebuild must not write.
 #[derive(Default)]
@@ -24,22 +23,18 @@ pub(super) struct GuardedColumns {
     pub(super) is_unlocked: bool,
 }
 
-impl RowWriter<'_> {
+impl<'r> RowPlanner<'r> {
     /// Reads the row's guarded columns in the original table.
-    /// `stored` is the row's order before the rebuild.
     pub(super) async fn guarded_columns(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        stored: &SharedRow,
-    ) -> Result<GuardedColumns, RowWriteFailure> {
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
+    ) -> Result<GuardedColumns, NoPlan> {
         let mut columns = GuardedColumns::default();
         if !self.job.keeps_newer {
             return Ok(columns);
         }
-        let Some(base) = self.base() else {
-            return Ok(columns);
-        };
 
         let table = self
             .job
@@ -54,9 +49,7 @@ impl RowWriter<'_> {
                 continue;
             }
 
-            let value = self
-                .read_original(conn, loader, &base, Some(column))
-                .await?;
+            let value = self.read_original(conn, reads, base, Some(column)).await?;
             columns.is_unlocked |= value.is_none() && self.job.mode == RebuildMode::InPlace;
             let Some(value) = value.and_then(Cell::into_text) else {
                 continue;
@@ -71,7 +64,7 @@ impl RowWriter<'_> {
                 write.and_then(|(_, write)| write.effect.cell(&write.cells, column).into_text());
             match self
                 .folded
-                .protected_columns(guard, &value, computed.as_deref(), stored)
+                .protected_columns(guard, &value, computed.as_deref(), self.stored)
             {
                 ProtectedColumns::Nothing => {}
                 ProtectedColumns::Column => columns.kept.push(column.clone()),

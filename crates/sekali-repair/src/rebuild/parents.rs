@@ -11,14 +11,14 @@
 
 use std::sync::Arc;
 
-use sekali_db::error::{DbError, Result};
+use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder};
-use sekali_engine::apply::side_paths::stored::SnapshotLoader;
 use sekali_order::{KeyShape, RowId, table_identity};
 use sekali_sources::ColumnLookup;
 
-use super::write::{BaseWrite, RowWriteFailure, RowWriter};
-use super::{RebuildMode, RebuildScope};
+use super::parts::RowFailure;
+use super::plan::{BaseWrite, RowPlanner};
+use super::reads::{NoPlan, RowReads};
 
 /// A row's values after their lookups.
 #[derive(Default)]
@@ -30,15 +30,15 @@ pub(super) struct ResolvedValues {
     pub(super) is_orphan: bool,
 }
 
-impl RowWriter<'_> {
+impl<'r> RowPlanner<'r> {
     /// Returns the values of the row's columns, with their lookups resolved.
     /// The module's table has the rules.
     pub(super) async fn resolve(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        base: &BaseWrite<'_>,
-    ) -> Result<ResolvedValues, RowWriteFailure> {
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
+    ) -> Result<ResolvedValues, NoPlan> {
         let write = &base.writes.upsert;
         let offset = base.event.source.time_offset();
         let speller = write.speller(conn, None).await?;
@@ -53,28 +53,25 @@ impl RowWriter<'_> {
                     continue;
                 }
             };
-            if let Some(stored) = self.former_result(conn, loader, base, name, lookup).await? {
+            if let Some(stored) = self.former_result(conn, reads, base, name, lookup).await? {
                 row.cells.push(stored);
                 continue;
             }
 
-            let cell = match self.look_up(conn, loader, base, lookup, &cell).await {
+            let cell = match self.look_up(conn, reads, base, lookup, &cell).await {
                 Ok(found) => {
                     let parent = lookup.identify(conn, &cell, offset).await?;
-                    if self
-                        .was_parent_deleted_later(conn, loader, name, &parent)
-                        .await?
-                    {
+                    if self.was_parent_deleted_later(reads, name, parent)? {
                         row.is_orphan |= self.job.cascades(name);
                         row.kept.push(index);
                     }
                     found
                 }
-                Err(RowWriteFailure::Orphan) if speller.is_nullable(index) => {
+                Err(NoPlan::Orphan) if speller.is_nullable(index) => {
                     row.is_orphan |= self.job.cascades(name);
                     Cell::Null
                 }
-                Err(RowWriteFailure::Orphan) if index >= write.key_len() => {
+                Err(NoPlan::Orphan) if index >= write.key_len() => {
                     row.is_orphan = true;
                     Cell::Keep
                 }
@@ -83,7 +80,7 @@ impl RowWriter<'_> {
             row.cells.push(cell);
         }
 
-        self.follow_foreign_keys(conn, loader, base, &mut row)
+        self.follow_foreign_keys(conn, reads, base, &mut row)
             .await?;
         row.kept.retain(|index| *index >= write.key_len());
         Ok(row)
@@ -98,11 +95,11 @@ impl RowWriter<'_> {
     async fn former_result(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        base: &BaseWrite<'_>,
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
         name: &str,
-        lookup: &ColumnLookup,
-    ) -> Result<Option<Cell>, RowWriteFailure> {
+        lookup: &'r ColumnLookup,
+    ) -> Result<Option<Cell>, NoPlan> {
         let parents = self
             .job
             .sources
@@ -121,7 +118,7 @@ impl RowWriter<'_> {
 
         if may_move && has_run && self.job.until_ns.is_none() && self.job.has_original(name) {
             Ok(self
-                .read_original(conn, loader, base, Some(name))
+                .read_original(conn, reads, base, Some(name))
                 .await?
                 .filter(is_given))
         } else {
@@ -130,21 +127,21 @@ impl RowWriter<'_> {
     }
 
     /// Returns the cells of the row's key.
-    /// Fails with [`RowWriteFailure::Orphan`] if the key names a parent that is absent.
+    /// Fails with [`NoPlan::Orphan`] if the key names a parent that is absent.
     pub(super) async fn key(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        base: &BaseWrite<'_>,
-    ) -> Result<Vec<Cell>, RowWriteFailure> {
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
+    ) -> Result<Vec<Cell>, NoPlan> {
         let effect = &base.write.effect;
         let mut cells = effect.key(&base.write.cells).to_vec();
         for (cell, lookup) in cells.iter_mut().zip(&effect.lookups) {
             if let Some(lookup) = lookup
                 && is_given(cell)
             {
-                *cell = match self.look_up(conn, loader, base, lookup, cell).await {
-                    Err(RowWriteFailure::Refused(_)) => Err(RowWriteFailure::Orphan),
+                *cell = match self.look_up(conn, reads, base, lookup, cell).await {
+                    Err(NoPlan::Failed(RowFailure::Refused(_))) => Err(NoPlan::Orphan),
                     found => found,
                 }?;
             }
@@ -157,35 +154,22 @@ impl RowWriter<'_> {
     pub(super) async fn read_original(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        base: &BaseWrite<'_>,
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
         column: Option<&str>,
-    ) -> Result<Option<Cell>, RowWriteFailure> {
-        let key = match self.key(conn, loader, base).await {
-            Err(RowWriteFailure::Orphan) => return Ok(None),
+    ) -> Result<Option<Cell>, NoPlan> {
+        let key = match self.key(conn, reads, base).await {
+            Err(NoPlan::Orphan) => return Ok(None),
             key => key?,
         };
 
-        let names = base
-            .writes
-            .upsert
-            .columns()
-            .keys
-            .iter()
-            .map(|name| (name.clone(), String::new()));
-        let mut finder = RowFinder::new(
-            self.job.table.clone(),
-            names.collect(),
-            column.map(str::to_owned),
-        );
-        if self.job.mode == RebuildMode::InPlace && self.job.scope != RebuildScope::Order {
-            finder = finder.locking();
-        }
-
-        let found = finder
-            .find(conn, &[&key], base.event.source.time_offset())
-            .await?;
-        Ok(found.ok().and_then(|mut found| found.pop()?))
+        let finder = base.writes.original_finder(column, self.job.locks_rows());
+        let found = reads.find(
+            finder.ok_or(DbError::Gone)?,
+            &key,
+            base.event.source.time_offset(),
+        )?;
+        Ok(found.ok().flatten())
     }
 
     /// Runs a lookup. If it finds nothing, the row is an orphan if events wrote the parent, which
@@ -193,28 +177,25 @@ impl RowWriter<'_> {
     async fn look_up(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        base: &BaseWrite<'_>,
-        lookup: &ColumnLookup,
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
+        lookup: &'r ColumnLookup,
         cell: &Cell,
-    ) -> Result<Cell, RowWriteFailure> {
+    ) -> Result<Cell, NoPlan> {
         let offset = base.event.source.time_offset();
-        let found = lookup
-            .finder
-            .find(conn, &[std::slice::from_ref(cell)], offset)
-            .await?;
-        if let Some(found) = found.map_err(RowWriteFailure::Refused)?.pop().flatten() {
+        let found = reads.find(&lookup.finder, std::slice::from_ref(cell), offset)?;
+        if let Some(found) = found.map_err(NoPlan::refused)? {
             return Ok(found);
         }
 
         let id = lookup.identify(conn, cell, offset).await?;
         let row = lookup.describe(cell);
-        Err(match loader.peek(conn, &id).await?.origins.presence {
-            Some(last) if self.job.includes(&last) => RowWriteFailure::Orphan,
-            Some(_) => RowWriteFailure::Refused(format!(
+        Err(match &reads.origins(id)?.presence {
+            Some(last) if self.job.includes(last) => NoPlan::Orphan,
+            Some(_) => NoPlan::refused(format!(
                 "the {row} was deleted after that time (--until), so its key is unknown"
             )),
-            None => RowWriteFailure::Refused(format!("there is no {row}")),
+            None => NoPlan::refused(format!("there is no {row}")),
         })
     }
 
@@ -223,13 +204,12 @@ impl RowWriter<'_> {
     ///
     /// Example: an invoice refers to Ann, who is then deleted and created again. The foreign key
     /// deleted the invoice or emptied the column at that time, and the rebuild does not undo that.
-    async fn was_parent_deleted_later(
+    fn was_parent_deleted_later(
         &self,
-        conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
+        reads: &mut RowReads<'r>,
         column: &str,
-        parent: &RowId,
-    ) -> Result<bool> {
+        parent: RowId,
+    ) -> Result<bool, NoPlan> {
         let Some(write) = self.folded.of_column(column).or(self.folded.presence()) else {
             return Ok(false);
         };
@@ -237,7 +217,7 @@ impl RowWriter<'_> {
             return Ok(false);
         }
 
-        let parent_origins = loader.peek(conn, parent).await?.origins;
+        let parent_origins = reads.origins(parent)?;
         Ok(parent_origins.wiped_by().is_some_and(|delete| {
             self.job.includes(delete) && self.history.ranks.is_newer(delete, &write.origin)
         }))
@@ -248,10 +228,10 @@ impl RowWriter<'_> {
     async fn follow_foreign_keys(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        base: &BaseWrite<'_>,
+        reads: &mut RowReads<'r>,
+        base: &BaseWrite<'r>,
         row: &mut ResolvedValues,
-    ) -> Result<(), RowWriteFailure> {
+    ) -> Result<(), NoPlan> {
         let write = &base.writes.upsert;
         let offset = base.event.source.time_offset();
 
@@ -272,16 +252,12 @@ impl RowWriter<'_> {
                 .collect();
 
             let parent = parent_id(conn, key, finder, &values, offset).await?;
-            let is_absent = matches!(
-                finder.find(conn, &[&values], offset).await?.as_deref(),
-                Ok([None])
-            );
+            let is_absent = reads.find(finder, &values, offset)? == Ok(None);
             let was_deleted = if is_absent {
-                let last = loader.peek(conn, &parent).await?.origins.presence;
-                last.is_some_and(|last| self.job.includes(&last))
+                let last = reads.origins(parent)?.presence.as_ref();
+                last.is_some_and(|last| self.job.includes(last))
             } else {
-                self.was_parent_deleted_later(conn, loader, columns[0].1, &parent)
-                    .await?
+                self.was_parent_deleted_later(reads, columns[0].1, parent)?
             };
             if was_deleted {
                 row.is_orphan |= is_absent || key.cascades;

@@ -14,7 +14,7 @@ pub(super) const MAX_NAMED: usize = 100;
 const MAX_VALUE_CHARS: usize = 60;
 
 /// The findings of a pass. The names of its fields are those of `rebuild --json`.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct RebuildReport {
     /// The rows that the database refuses, each with the reason.
     pub refused: RowTally<MAX_NAMED>,
@@ -32,25 +32,6 @@ pub struct RebuildReport {
     pub left_over: RowTally<MAX_EXAMPLES>,
     /// The rows that keep a state which Sekali did not write.
     pub guarded: RowTally<MAX_EXAMPLES>,
-    /// Whether the transaction that fills this report has set no savepoint yet.
-    #[serde(skip)]
-    pub(super) is_before_savepoint: bool,
-}
-
-impl Default for RebuildReport {
-    fn default() -> Self {
-        Self {
-            refused: RowTally::default(),
-            contradicted: RowTally::default(),
-            created: RowTally::default(),
-            deleted: RowTally::default(),
-            changed: 0,
-            columns: BTreeMap::new(),
-            left_over: RowTally::default(),
-            guarded: RowTally::default(),
-            is_before_savepoint: true,
-        }
-    }
 }
 
 /// A number of rows, and a description of the first `N`.

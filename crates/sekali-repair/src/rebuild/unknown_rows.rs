@@ -4,7 +4,7 @@
 //! Only parents for which a stored event has a list are searched.
 //! The rows of other parents are never reported.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::{
     OwnerCache, PlannedEvent, SnapshotLoader, TableEvent,
 };
-use sekali_engine::store::{find_entity, find_event};
+use sekali_engine::store::EventPages;
 use sekali_model::private::HIDDEN;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::rebuild::has_had_its_turn;
 use sekali_order::{RowId, table_identity};
-use sekali_sources::{EffectPlan, ListEffect, ListReader, Source, Sources};
+use sekali_sources::{Effect, EffectPlan, ListEffect, ListReader, Source, Sources};
 use serde::Serialize;
 
 use super::RebuildJob;
@@ -26,7 +26,7 @@ use super::index::EventIndexByRow;
 use super::report::{MAX_NAMED, RowTally};
 
 /// How many events one transaction reads.
-const EVENTS_PER_TRANSACTION: i64 = 50;
+const EVENTS_PER_TRANSACTION: i64 = 250;
 /// A sample ends after this many of a source's newest events, or after this many rows, for each
 /// list.
 const SAMPLE: SearchBudget = SearchBudget {
@@ -199,39 +199,38 @@ impl UnknownRowSearch {
         Ok(unknown)
     }
 
-    /// Returns whether a row is in its stored list, or in the list of any stored event.
-    async fn is_known(
+    /// Returns those of `ids` that are in their stored lists, or in the list of any stored event.
+    async fn known(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut SnapshotLoader<'_>,
-        id: &RowId,
-    ) -> Result<bool> {
-        let (row, table) = (loader.peek(conn, id).await?, &id.shape.table);
-        if !row.list_position.has_left
-            && loader
+        table: &str,
+        ids: &[RowId],
+    ) -> Result<HashSet<RowId>> {
+        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, 0);
+        let stored = loader.peek_each(conn, ids).await?;
+
+        let mut known = HashSet::new();
+        let mut seqs = BTreeSet::new();
+        for (id, row) in ids.iter().zip(stored) {
+            let list = loader
                 .snapshot
                 .schema
-                .list_of(table, &row.list_position)
-                .is_some()
-        {
-            return Ok(true);
-        }
-
-        for seq in self.index.events(id) {
-            let entity = find_entity(conn, seq).await?;
-            if let Some(source) = entity.and_then(|(key, _)| self.sources.get(&key.source))
-                && let Some(event) = TableEvent::read(conn, loader, source, seq, table).await?
-                && event
-                    .rows
-                    .get(id)
-                    .into_iter()
-                    .flatten()
-                    .any(|write| write.list.is_some())
-            {
-                return Ok(true);
+                .list_of(&id.shape.table, &row.list_position);
+            if list.is_some() && !row.list_position.has_left {
+                known.insert(id.clone());
+            } else {
+                seqs.extend(self.index.events(id));
             }
         }
-        Ok(false)
+
+        let seqs = Vec::from_iter(seqs);
+        let events = TableEvent::read(conn, &mut loader, &seqs, table).await?;
+        for (id, writes) in events.into_values().flat_map(|event| event.rows) {
+            if writes.iter().any(|write| write.list.is_some()) {
+                known.insert(id);
+            }
+        }
+        Ok(known)
     }
 }
 
@@ -267,24 +266,37 @@ impl Transaction for ReadParents {
     const STEP: &'static str = "find the parents of lists";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const NEXT: &str = "select seq, processing_status from webhook_inbox where source = ? and seq < ? order by seq desc limit ?";
+        const NEXT: &str = "select seq, processing_status, event_type from webhook_inbox where source = ? and seq < ? order by seq desc limit ?";
         let values = [
             Value::Text(&self.source.id),
             self.before.into(),
             EVENTS_PER_TRANSACTION.into(),
         ];
+        let is_list = |effect: &Effect| {
+            effect
+                .list()
+                .is_some_and(|list| Arc::ptr_eq(list, &self.list))
+        };
         let events = conn.query(NEXT, &values, |row| {
-            Ok((row.get::<i64>("seq")?, row.get("processing_status")?))
+            let seq: i64 = row.get("seq")?;
+            let may_have_list = has_had_its_turn(row.get("processing_status")?)
+                && self
+                    .source
+                    .effects_for(&row.get::<String>("event_type")?)
+                    .any(is_list);
+            Ok((seq, may_have_list))
         });
+        let events = events.await.step(Self::STEP)?;
+        let with_list = events.iter().filter(|(_, may_have_list)| *may_have_list);
+        let with_list = Vec::from_iter(with_list.map(|(seq, _)| *seq));
 
-        let mut seqs = Vec::new();
         let mut parents = Vec::new();
-        for (seq, status) in events.await.step(Self::STEP)? {
-            seqs.push(seq);
-            if has_had_its_turn(status)
-                && let Some(event) = find_event(conn, seq).await?
-                && let Some(event) = PlannedEvent::of(&self.sources, event)
-            {
+        let mut pages = EventPages::new(&with_list);
+        while let Some(page) = pages.next(conn).await? {
+            for event in page {
+                let Some(event) = PlannedEvent::of(&self.sources, event) else {
+                    continue;
+                };
                 for (_, plan) in event.plans() {
                     if let EffectPlan::List(list) = plan
                         && list.is_present()
@@ -295,7 +307,7 @@ impl Transaction for ReadParents {
                 }
             }
         }
-        Ok((seqs, parents))
+        Ok((events.into_iter().map(|(seq, _)| seq).collect(), parents))
     }
 }
 
@@ -324,14 +336,15 @@ impl Transaction for ReadRows {
         let rows = reader.rows(conn, &parents, self.source.time_offset(), self.limit);
         let rows = rows.await.step(Self::STEP)?;
 
-        let mut loader = SnapshotLoader::new(&self.search.sources, &self.search.owners, 0);
+        let ids = Vec::from_iter(rows.iter().filter_map(|row| row.id.clone()));
+        let known = self
+            .search
+            .known(conn, self.list.parent.table(), &ids)
+            .await?;
         for row in &rows {
-            if let Some(id) = &row.id
-                && self.search.is_known(conn, &mut loader, id).await?
-            {
-                continue;
+            if row.id.as_ref().is_none_or(|id| !known.contains(id)) {
+                unknown.add(|| describe(reader, &self.source, &row.key));
             }
-            unknown.add(|| describe(reader, &self.source, &row.key));
         }
         Ok((rows.len(), unknown))
     }

@@ -109,23 +109,28 @@ impl ListReader {
         limit: Option<usize>,
     ) -> Result<Vec<StoredChild>, DbError> {
         // A parent whose lookup finds nothing has no rows.
-        let mut present = Vec::new();
-        for (index, parent) in parents.iter().enumerate() {
-            let cells = [*parent, &self.literals].concat();
-            let found = translate(conn, cells, &finders(&self.lookups), time_offset).await?;
-            present.extend(found.map(|cells| (index, cells)));
-        }
+        let with_literals = |parent: &&[Cell]| [*parent, &self.literals].concat();
+        let parents = parents.iter().map(with_literals).collect();
+        let parents = translate(conn, parents, &finders(&self.lookups), time_offset).await?;
+        let (indexes, present): (Vec<usize>, Vec<&[Cell]>) = parents
+            .iter()
+            .enumerate()
+            .filter_map(|(index, cells)| Some((index, cells.as_deref()?)))
+            .unzip();
+        let found = self.finder.find(conn, &present, time_offset, limit).await?;
 
-        let cells: Vec<&[Cell]> = present.iter().map(|(_, cells)| &cells[..]).collect();
+        // A stored time is in UTC, whatever the source's times are.
         let reversed: Vec<_> = self.reversed.iter().map(Option::as_ref).collect();
+        let keys = found.iter().map(|(_, key)| key.clone()).collect();
+        let events_keys = translate(conn, keys, &reversed, None).await?;
+
         let mut rows = Vec::new();
-        for (present_index, key) in self.finder.find(conn, &cells, time_offset, limit).await? {
-            // A stored time is in UTC, whatever the source's times are.
-            let id = match translate(conn, key.clone(), &reversed, None).await? {
+        for ((present_index, key), events_key) in found.into_iter().zip(events_keys) {
+            let id = match events_key {
                 Some(cells) => self.key().identify(conn, &cells, None).await?,
                 None => None,
             };
-            let parent = present[present_index].0;
+            let parent = indexes[present_index];
             rows.push(StoredChild { parent, key, id });
         }
         Ok(rows)
@@ -140,32 +145,42 @@ fn finders(lookups: &[Option<Arc<ColumnLookup>>]) -> Vec<Option<&RowFinder>> {
 }
 
 /// Replaces each value that has a finder with the finder's result.
-/// Returns `None` if any finder finds no row.
+/// A row becomes `None` if a finder finds nothing for it.
 async fn translate(
     conn: &mut Conn<'_>,
-    mut cells: Vec<Cell>,
+    rows: Vec<Vec<Cell>>,
     finders: &[Option<&RowFinder>],
     time_offset: Option<&str>,
-) -> Result<Option<Vec<Cell>>, DbError> {
-    for (cell, finder) in cells.iter_mut().zip(finders) {
-        if let Some(finder) = finder
-            && *cell != Cell::Null
-        {
-            match find_one(conn, finder, std::slice::from_ref(cell), time_offset).await? {
-                Some(found) => *cell = found,
-                None => return Ok(None),
+) -> Result<Vec<Option<Vec<Cell>>>, DbError> {
+    let mut rows: Vec<_> = rows.into_iter().map(Some).collect();
+    for (column, finder) in finders.iter().enumerate() {
+        let Some(finder) = finder else { continue };
+
+        // A value that the searched column cannot hold finds nothing.
+        let mut keys = Vec::new();
+        let mut searching = Vec::new();
+        for row in &mut rows {
+            let cell = row.as_ref().map(|cells| &cells[column]);
+            let Some(cell) = cell.filter(|cell| **cell != Cell::Null) else {
+                continue;
+            };
+            let key = vec![cell.clone()].into();
+            match finder.key().convert(conn, key, time_offset).await? {
+                Ok(key) => {
+                    keys.push(key);
+                    searching.push(row);
+                }
+                Err(_) => *row = None,
+            }
+        }
+
+        let found = finder.find_converted(conn, &keys).await?;
+        for (row, found) in searching.into_iter().zip(found) {
+            match (row.as_mut(), found) {
+                (Some(cells), Some(found)) => cells[column] = found,
+                _ => *row = None,
             }
         }
     }
-    Ok(Some(cells))
-}
-
-async fn find_one(
-    conn: &mut Conn<'_>,
-    finder: &RowFinder,
-    key: &[Cell],
-    time_offset: Option<&str>,
-) -> Result<Option<Cell>, DbError> {
-    let found = finder.find(conn, &[key], time_offset).await?;
-    Ok(found.ok().and_then(|mut found| found.pop()?))
+    Ok(rows)
 }

@@ -98,11 +98,7 @@ impl ActiveRules {
     ) -> MatchedRules<'_> {
         let is_match = |rule: &&MapRule| {
             rule.revision <= revision
-                && (rule.types.is_empty()
-                    || rule
-                        .types
-                        .iter()
-                        .any(|pattern| matches_pattern(pattern, event_type)))
+                && is_for_type(rule, event_type)
                 && rule.has_value_in(&lookup.view)
         };
         MatchedRules {
@@ -130,6 +126,13 @@ impl ActiveRules {
             .chain(&self.type_places)
             .cloned()
             .collect()
+    }
+
+    /// Returns whether a rule may give another type to some events that were stored with this one,
+    /// under an earlier revision.
+    pub fn may_change_type(&self, stored: &str) -> bool {
+        let mut typing = self.all.iter().filter(|rule| rule.event_type.is_some());
+        typing.any(|rule| rule.revision <= self.revision && is_for_type(rule, stored))
     }
 
     /// Returns whether any rule maps a version or a time.
@@ -163,6 +166,11 @@ impl ActiveRules {
     pub fn have_untimed(&self) -> bool {
         self.all.iter().any(|rule| rule.untimed)
     }
+}
+
+fn is_for_type(rule: &MapRule, event_type: &str) -> bool {
+    let mut patterns = rule.types.iter();
+    rule.types.is_empty() || patterns.any(|pattern| matches_pattern(pattern, event_type))
 }
 
 impl<'r> MatchedRules<'r> {

@@ -8,12 +8,11 @@ use bytes::Bytes;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_engine::store::page_len;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::CustomerKey;
 use sekali_sources::Sources;
 use serde::Serialize;
-
-use crate::reports::ReadEvents;
 
 const STEP: &str = "look for a customer in bodies";
 
@@ -64,14 +63,12 @@ impl EventBody {
 }
 
 /// Reads some events with their bodies.
-pub(super) struct ReadBodies(ReadEvents);
+pub(super) struct ReadBodies(Vec<i64>);
 
 impl ReadBodies {
     /// Creates a query for the first [`BODIES_PER_QUERY`] of these events.
     pub(super) fn first_of(seqs: &[i64]) -> Self {
-        Self(ReadEvents {
-            seqs: seqs.iter().copied().take(BODIES_PER_QUERY).collect(),
-        })
+        Self(seqs.iter().copied().take(BODIES_PER_QUERY).collect())
     }
 }
 
@@ -88,11 +85,7 @@ impl Transaction for ReadBodies {
             "i.seq = {0} and i.processing_status <> 'erased'",
             &[Kind::Int],
         );
-        if self.0.seqs.is_empty() {
-            return Ok((Vec::new(), 0));
-        }
-
-        let seqs = &self.0.seqs[..self.0.fitting(conn).await?];
+        let seqs = &self.0[..page_len(conn, &self.0).await?];
         let rows: ValueRows<'_> = seqs.iter().copied().collect();
         let events = conn.select_all(&BODIES, &rows, |index, row| {
             let headers: Option<String> = row.get("headers")?;

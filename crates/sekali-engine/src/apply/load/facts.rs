@@ -4,25 +4,43 @@
 //! snapshot lacks. [`SnapshotLoader::ask`] loads those and asks again, until it gets an answer.
 
 use std::collections::HashMap;
+use std::iter::zip;
+use std::sync::Arc;
 
 use foldhash::HashSet;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction as _};
+use sekali_model::event::EntityKey;
 use sekali_order::{
-    Facts, InboxQuery, ListParent, MissingFact, MissingTableFact, NoDecision, OrderEvent,
-    PastEvent, PayloadFacts, RowId, SharedRow, Snapshot,
+    EventRef, Facts, InboxQuery, ListId, ListParent, MissingFact, MissingTableFact, NoDecision,
+    OrderEvent, PastEvent, RowId, SharedRow, Snapshot,
 };
-use sekali_sources::Effect;
+use sekali_sources::{Effect, Source};
 
 use super::loader::SnapshotLoader;
 use super::plans::describe;
 use crate::apply::prepare::prepare_stored;
-use crate::store::origins::{find_admission, was_requeued};
+use crate::store::entities::read_entities;
+use crate::store::origins::{find_admissions, was_requeued};
 use crate::store::{
-    ReadAppliedEffects, find_entity, find_event, history, is_any_waiting, is_other_held,
-    missing_versions, read_attempts, read_considered_effects, read_entity, recent_events,
-    undecodable, waiting_since,
+    EventPages, ReadAppliedEffects, find_entities, histories, is_any_waiting, is_other_held,
+    missing_versions, read_attempts_of_each, read_considered_effects, recent_events, undecodable,
+    waiting_since,
 };
+
+/// The missing facts of which a question may need hundreds, by kind.
+/// The locks among them are also taken in key order that way.
+#[derive(Default)]
+struct WantedFacts {
+    rows_to_lock: Vec<RowId>,
+    lists_to_lock: Vec<ListId>,
+    rows: Vec<RowId>,
+    entities: Vec<EntityKey>,
+    histories: Vec<EntityKey>,
+    admissions: Vec<EventRef>,
+    attempts: Vec<i64>,
+    payloads: Vec<i64>,
+}
 
 impl<'s> SnapshotLoader<'s> {
     /// Locks all that a batch is likely to need, with a fixed number of statements.
@@ -77,13 +95,22 @@ impl<'s> SnapshotLoader<'s> {
     }
 
     /// Returns the state of a shared row, and locks it first if need be.
-    pub async fn row(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<SharedRow> {
+    pub(crate) async fn row(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<SharedRow> {
         self.ask(conn, |snapshot| snapshot.row(id)).await
     }
 
     /// Returns what is known about any row, own or shared. It locks nothing.
-    pub async fn peek(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<SharedRow> {
+    pub(crate) async fn peek(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<SharedRow> {
         self.ask(conn, |snapshot| snapshot.peek(id)).await
+    }
+
+    /// Returns the same as [`Self::peek`] for each row, with a fixed number of statements.
+    pub async fn peek_each(
+        &mut self,
+        conn: &mut Conn<'_>,
+        ids: &[RowId],
+    ) -> Result<Vec<SharedRow>> {
+        self.ask(conn, |snapshot| snapshot.peek_each(ids)).await
     }
 
     /// Asks the order a question, and loads the missing facts until it is answered.
@@ -131,8 +158,7 @@ impl<'s> SnapshotLoader<'s> {
         };
 
         let mut seen = HashSet::default();
-        let mut rows_to_lock = Vec::new();
-        let mut lists_to_lock = Vec::new();
+        let mut wanted = WantedFacts::default();
         let mut table_facts = Vec::new();
         for fact in missing {
             let is_new = seen.insert(fact.clone());
@@ -142,23 +168,17 @@ impl<'s> SnapshotLoader<'s> {
 
             let facts = &mut self.snapshot.facts;
             match fact {
-                MissingFact::LockRow(id) => rows_to_lock.push(id),
-                MissingFact::LockList(id) => lists_to_lock.push(id),
+                MissingFact::LockRow(id) => wanted.rows_to_lock.push(id),
+                MissingFact::LockList(id) => wanted.lists_to_lock.push(id),
+                MissingFact::Row(id) => wanted.rows.push(id),
+                MissingFact::Entity(key) => wanted.entities.push(key),
+                MissingFact::History(key) => wanted.histories.push(key),
+                MissingFact::Admission(event) => wanted.admissions.push(event),
+                MissingFact::Attempts(seq) => wanted.attempts.push(seq),
+                MissingFact::Payload(seq) => wanted.payloads.push(seq),
                 MissingFact::Table(plan_index, fact) => table_facts.push((plan_index, fact)),
                 MissingFact::ListParents => {
                     self.snapshot.list_parents = Some(self.list_parents(conn).await?)
-                }
-                MissingFact::Row(id) => {
-                    let row = self.peek_entry(conn, &id).await?;
-                    self.snapshot.facts.rows.insert(id, row);
-                }
-                MissingFact::Entity(key) => {
-                    let entity = read_entity(conn, &key).await?;
-                    facts.entities.insert(key, entity);
-                }
-                MissingFact::History(key) => {
-                    let events = history(conn, &key).await?;
-                    facts.histories.insert(key, events);
                 }
                 MissingFact::Recent(key, bounds) => {
                     let events = recent_events(conn, &key, bounds).await?;
@@ -168,21 +188,9 @@ impl<'s> SnapshotLoader<'s> {
                     let since = waiting_since(conn, &key, version).await?;
                     facts.waiting_since.insert((key, version), since);
                 }
-                MissingFact::Admission(event) => {
-                    let admission = find_admission(conn, &event.entity, &event.event_id).await?;
-                    facts.admissions.insert(event, admission);
-                }
-                MissingFact::Attempts(seq) => {
-                    let attempts = read_attempts(conn, seq).await?;
-                    facts.attempts.insert(seq, attempts);
-                }
                 MissingFact::Answer(question) => {
                     let answer = query_inbox(conn, question.clone()).await?;
                     facts.answers.insert(question, answer);
-                }
-                MissingFact::Payload(seq) => {
-                    let payload = self.payload(conn, seq).await?;
-                    self.snapshot.facts.payloads.insert(seq, payload);
                 }
                 MissingFact::Ran(seq) => {
                     let applied = ReadAppliedEffects { seqs: vec![seq] }.run(conn).await?;
@@ -202,9 +210,41 @@ impl<'s> SnapshotLoader<'s> {
             }
         }
 
-        // The locks were collected, so that they share their statements and are taken in key order.
-        self.lock(conn, &rows_to_lock, &lists_to_lock).await?;
+        self.load_together(conn, wanted).await?;
         Ok(table_facts)
+    }
+
+    /// Loads each kind of fact with one statement.
+    async fn load_together(&mut self, conn: &mut Conn<'_>, wanted: WantedFacts) -> Result<()> {
+        let rows = self.peek_entries(conn, &wanted.rows).await?;
+        let entities = read_entities(conn, wanted.entities.into_iter()).await?;
+        let events = histories(conn, &wanted.histories).await?;
+        let admissions = find_admissions(conn, &wanted.admissions).await?;
+        let attempts = read_attempts_of_each(conn, &wanted.attempts).await?;
+
+        let facts = &mut self.snapshot.facts;
+        facts.rows.extend(zip(wanted.rows, rows));
+        facts.entities.extend(entities);
+        facts.histories.extend(zip(wanted.histories, events));
+        facts.admissions.extend(zip(wanted.admissions, admissions));
+        facts.attempts.extend(zip(wanted.attempts, attempts));
+
+        // A payload stays `None` if its event or its source is gone.
+        let unread = wanted.payloads.iter().map(|seq| (*seq, None));
+        facts.payloads.extend(unread);
+        let mut pages = EventPages::new(&wanted.payloads);
+        while let Some(events) = pages.next(conn).await? {
+            for event in events {
+                if let Some(source) = self.sources.get(&event.source) {
+                    let seq = event.seq;
+                    let payload = source.mapping.payload(event);
+                    facts.payloads.insert(seq, Some(payload));
+                }
+            }
+        }
+
+        self.lock(conn, &wanted.rows_to_lock, &wanted.lists_to_lock)
+            .await
     }
 
     /// Lists the configured lists whose table has a foreign key to their parent's row.
@@ -230,11 +270,10 @@ impl<'s> SnapshotLoader<'s> {
         Ok(parents)
     }
 
-    /// Reads what the order needs to know of a stored event's payload.
-    /// Returns `None` if the event or its source is gone.
-    async fn payload(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PayloadFacts>> {
-        let event = find_event(conn, seq).await?;
-        Ok(event.and_then(|event| Some(self.sources.get(&event.source)?.mapping.payload(event))))
+    /// Returns the source of a stored event, unless the event or the source is gone.
+    async fn source_of(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<&'s Arc<Source>>> {
+        let entity = find_entities(conn, [seq]).await?.remove(&seq);
+        Ok(entity.and_then(|(entity, _)| self.sources.get(&entity.source)))
     }
 
     /// Checks the names of effects that were read from a stored event's attempts.
@@ -246,8 +285,7 @@ impl<'s> SnapshotLoader<'s> {
         seq: i64,
         names: Vec<String>,
     ) -> Result<Option<Vec<String>>> {
-        let entity = find_entity(conn, seq).await?;
-        let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {
+        let Some(source) = self.source_of(conn, seq).await? else {
             return Ok(None);
         };
 
@@ -262,8 +300,7 @@ impl<'s> SnapshotLoader<'s> {
     /// The order never sees values, so the loader keeps them, in case the decision takes a column
     /// from this event.
     async fn past_event(&mut self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PastEvent<'s>>> {
-        let entity = find_entity(conn, seq).await?;
-        let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {
+        let Some(source) = self.source_of(conn, seq).await? else {
             return Ok(None);
         };
 

@@ -4,7 +4,7 @@
 //! its value. No row of the user's tables is locked here. A read-only loader runs the same steps,
 //! but only reads.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
@@ -123,46 +123,63 @@ impl SnapshotLoader<'_> {
         Ok(())
     }
 
-    /// Returns a list. It locks nothing.
-    pub async fn peek_list(
-        &mut self,
-        conn: &mut Conn<'_>,
-        id: &ListId,
-    ) -> Result<Option<&SharedList>> {
+    /// Reads lists into the snapshot's entries, unless they are there. It locks nothing.
+    pub async fn peek_lists(&mut self, conn: &mut Conn<'_>, ids: &[ListId]) -> Result<()> {
         let entries = &mut self.snapshot.entries;
-        if entries.any_list(id).is_none() {
-            let key = LockedEntries::list_key(id);
-            let json = read_one(conn, &key).await?;
+        let unread: BTreeMap<EntryKey, &ListId> = ids
+            .iter()
+            .filter(|id| entries.any_list(id).is_none())
+            .map(|id| (LockedEntries::list_key(id), id))
+            .collect();
+
+        let mut stored = read_origins(conn, &Vec::from_iter(unread.keys())).await?;
+        for (index, (key, id)) in unread.iter().enumerate() {
+            let json = stored.remove(&index).flatten();
             entries
                 .add_peeked(id, json.as_deref())
-                .map_err(|cause| undecodable::entry(&key, &cause))?;
+                .map_err(|cause| undecodable::entry(key, &cause))?;
         }
-        Ok(entries.any_list(id))
+        Ok(())
     }
 
-    /// Reads the entry of a row that is not locked, and the owner of its table.
-    pub(super) async fn peek_entry(
+    /// Reads the entry of each row without a lock, and the owners of their tables.
+    pub(super) async fn peek_entries(
         &mut self,
         conn: &mut Conn<'_>,
-        id: &RowId,
-    ) -> Result<SharedRow> {
-        self.find_owner(conn, id).await?;
-
-        // The row's state may be stored in the entry of its parent's list.
-        if let Some((_, Some(list))) = self.snapshot.owners.with_lists([id]).pop() {
-            self.peek_list(conn, &list).await?;
-            if let Some(row) = self.snapshot.entries.state_in_list(&list, id) {
-                return Ok(row);
-            }
+        ids: &[RowId],
+    ) -> Result<Vec<SharedRow>> {
+        for shape in BTreeSet::from_iter(ids.iter().map(|id| &id.shape)) {
+            self.read_owner(conn, shape).await?;
         }
 
-        let key = LockedEntries::row_key(id);
-        match read_one(conn, &key).await? {
-            Some(json) => {
-                SharedRow::decode(&json).map_err(|cause| undecodable::entry(&key, &cause))
+        // A row's state may be stored in the entry of its parent's list.
+        let with_lists = self.snapshot.owners.with_lists(ids);
+        let lists = with_lists.iter().filter_map(|(_, list)| list.as_deref());
+        let lists = Vec::from_iter(lists.cloned());
+        self.peek_lists(conn, &lists).await?;
+
+        let mut rows = Vec::with_capacity(ids.len());
+        let mut unread = Vec::new();
+        for (index, (id, list)) in with_lists.iter().enumerate() {
+            let entries = &self.snapshot.entries;
+            let in_list = list
+                .as_ref()
+                .and_then(|list| entries.state_in_list(list, id));
+            if in_list.is_none() {
+                unread.push((index, LockedEntries::row_key(id)));
             }
-            None => Ok(SharedRow::default()),
+            rows.push(in_list.unwrap_or_default());
         }
+
+        let keys = Vec::from_iter(unread.iter().map(|(_, key)| key));
+        for (unread_index, json) in read_origins(conn, &keys).await? {
+            let (index, key) = &unread[unread_index];
+            if let Some(json) = json {
+                rows[*index] =
+                    SharedRow::decode(&json).map_err(|cause| undecodable::entry(key, &cause))?;
+            }
+        }
+        Ok(rows)
     }
 }
 
@@ -180,9 +197,4 @@ fn add_entries(
             .map_err(|cause| undecodable::entry(&key, &cause))?;
     }
     Ok(())
-}
-
-/// Reads the JSON of one entry, without a lock.
-async fn read_one(conn: &mut Conn<'_>, key: &EntryKey) -> Result<Option<String>> {
-    Ok(read_origins(conn, &[key]).await?.remove(&0).flatten())
 }

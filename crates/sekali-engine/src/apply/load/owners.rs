@@ -19,7 +19,11 @@ use crate::store::undecodable;
 impl SnapshotLoader<'_> {
     /// Reads the owner of the rows with this shape of key, unless it is known.
     /// Returns `true` if no write has decided on one yet.
-    async fn read_owner(&mut self, conn: &mut Conn<'_>, shape: &Arc<KeyShape>) -> Result<bool> {
+    pub(super) async fn read_owner(
+        &mut self,
+        conn: &mut Conn<'_>,
+        shape: &Arc<KeyShape>,
+    ) -> Result<bool> {
         let known = &mut self.snapshot.owners;
         if known.by_key.contains_key(shape) {
             return Ok(false);

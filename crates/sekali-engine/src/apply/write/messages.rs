@@ -9,17 +9,16 @@ use std::sync::Arc;
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_model::event::{CUSTOMER_STATE, ClaimedEvent, EntityKey};
+use sekali_model::event::{CUSTOMER_STATE, EntityKey};
 use sekali_model::placed::HandlerPosition;
-use sekali_model::reason::Status;
 use sekali_order::{LatestResend, Placement, SortKey, StatePlacement};
 use sekali_sources::{Effect, PlannedMessage};
 use sha2::{Digest as _, Sha256};
 
+use super::earlier_runs::EarlierRuns;
 use crate::apply::prepare::{MatchedEvent, is_first_attempt, prepare_stored};
 use crate::store::{
-    EventSummary, LeasedMessage, NewMessage, PastAttempt, WrittenMessages, has_message,
-    is_imported, read_attempts,
+    EventSummary, LeasedMessage, NewMessage, WrittenMessages, has_message, is_imported,
 };
 
 /// A message that is not yet in the outbox.
@@ -37,6 +36,8 @@ pub(crate) struct PendingMessage<'e> {
 /// The messages of one transaction.
 #[derive(Default)]
 pub(crate) struct MessageBuffer<'e> {
+    /// The past of the events that have run before. It decides the ids of their messages.
+    pub(crate) earlier: EarlierRuns,
     /// The messages of the batch's events.
     /// Those for handlers get their position in [`Self::assign_sort_keys`].
     pending: Vec<(PendingMessage<'e>, Option<HandlerPosition>)>,
@@ -48,6 +49,21 @@ pub(crate) struct MessageBuffer<'e> {
 }
 
 impl<'e> MessageBuffer<'e> {
+    /// Creates the buffer for events that are about to be applied.
+    pub(crate) async fn for_events(
+        conn: &mut Conn<'_>,
+        events: Vec<&MatchedEvent>,
+    ) -> Result<Self> {
+        let sending = events
+            .into_iter()
+            .filter(|matched| planned_messages(matched).next().is_some());
+        let sending = Vec::from_iter(sending.map(|matched| &matched.event));
+        Ok(Self {
+            earlier: EarlierRuns::read(conn, &sending).await?,
+            ..Self::default()
+        })
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
@@ -100,7 +116,9 @@ impl<'e> MessageBuffer<'e> {
         for (message, placed) in for_apps {
             let replayed_at = match replayed_to {
                 Some(_) => None,
-                None => forced_replay(conn, event, Some(&message.planned.to)).await?,
+                None => self
+                    .earlier
+                    .forced_replay(event.seq, Some(&message.planned.to)),
             };
             // Handlers that follow states get a key from the payment history instead.
             let by_states = placement
@@ -388,68 +406,6 @@ impl<'e> PendingMessage<'e> {
             &earlier_namesakes.to_string(),
         ]);
         format!("msg_{}", hex::encode(&hash[..16]))
-    }
-}
-
-/// Returns whether an event's messages get derived ids.
-///
-/// After a forced replay they do not, because the application would drop them as duplicates.
-pub(crate) async fn derives_ids(conn: &mut Conn<'_>, matched: &MatchedEvent) -> Result<bool> {
-    if is_first_attempt(&matched.event) {
-        return Ok(true);
-    }
-
-    let attempts = read_attempts(conn, matched.event.seq).await?;
-    Ok(!attempts.iter().any(PastAttempt::is_forced_replay))
-}
-
-/// Returns the time of the last forced replay, in milliseconds UTC, if that has to make the event's
-/// handlers run again. `to` is the destination, or `None` for a forward.
-///
-/// An application stores a receipt for each event, and this time gives the replay a new one. But an
-/// event that never reached the application keeps its usual receipt. Otherwise a later
-/// `replay --to` would not find it, and would repeat the handlers.
-///
-/// Example: an event is a dead letter, so its message was never written.
-/// After a forced replay, this returns `None`.
-pub(crate) async fn forced_replay(
-    conn: &mut Conn<'_>,
-    event: &ClaimedEvent,
-    to: Option<&str>,
-) -> Result<Option<i64>> {
-    if is_first_attempt(event) {
-        return Ok(None);
-    }
-
-    let attempts = read_attempts(conn, event.seq).await?;
-    let Some(last_forced) = attempts.iter().rposition(PastAttempt::is_forced_replay) else {
-        return Ok(None);
-    };
-
-    // A replay that follows a failed one keeps its receipt, because the application may have
-    // committed although its answer was lost.
-    let has_applied = |attempt: &PastAttempt| {
-        !attempt.is_replay && attempt.status.is_some_and(Status::is_applied)
-    };
-    let last_applied = attempts[..last_forced].iter().rposition(has_applied);
-    let forced = (last_applied.unwrap_or(0)..last_forced)
-        .find(|index| attempts[*index].is_forced_replay())
-        .unwrap_or(last_forced);
-
-    // If the attempts before the replay were pruned, the event is taken to have reached the
-    // application.
-    let earlier = &attempts[..forced];
-    let is_pruned = earlier.iter().all(|attempt| attempt.is_replay);
-    let was_sent = match to {
-        Some(to) => has_message(conn, event.seq, to).await?,
-        None => earlier
-            .iter()
-            .any(|attempt| attempt.status == Some(Status::Processed)),
-    };
-    if was_sent || is_pruned {
-        Ok(Some(attempts[forced].started_at_ms))
-    } else {
-        Ok(None)
     }
 }
 

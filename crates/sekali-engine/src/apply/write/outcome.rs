@@ -44,6 +44,8 @@ pub(crate) enum RowsChanged {
     OneAbsent,
     /// One row was not there, because Sekali had deleted it.
     OneDeleted,
+    /// One row was read before and after its write, because the event is replayed.
+    OneCompared { is_equal: bool },
     /// How many rows each statement that ran has changed.
     ByStatement(Vec<u64>),
     /// The statements may change more than they report, as a function does.

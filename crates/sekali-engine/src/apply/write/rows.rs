@@ -3,10 +3,10 @@
 use std::vec;
 
 use sekali_db::error::DbError;
-use sekali_db::{Cell, Conn, ConvertedRow, TableWriter, WriteOutcome};
+use sekali_db::{Cell, Conn, ConvertedRow, RowTexts, TableWriter, WriteOutcome};
 use sekali_order::IfAbsent;
 
-use super::outcome::{EffectResult, EventEffect, GroupError};
+use super::outcome::{EffectResult, EventEffect, GroupError, RowsChanged};
 use super::steps::ConvertedWrite;
 use super::unlocked::{RemainingWrite, UnlockedPlan, insert_or_lock};
 use crate::apply::load::lookups::{LookupFailure, LookupResults};
@@ -58,12 +58,14 @@ pub(super) async fn run_rows<'e>(
             return Err(problem.into());
         }
 
+        let replayed = ReplayedRows::read(conn, &ready).await?;
         if !unlocked.is_empty() {
             ready = ready.insert_or_lock(conn, &unlocked, results).await?;
         }
         if !ready.rows.is_empty() {
             ready.write(conn, is_guarded, results).await?;
         }
+        replayed.compare(conn, results).await?;
         pending = deferred;
     }
     Ok(())
@@ -200,6 +202,50 @@ impl<'e> ReadyRows<'e> {
         };
         for index in absent {
             results.push(missed(self.write, &self.rows[index], self.owners[index])?);
+        }
+        Ok(())
+    }
+}
+
+/// The rows that finished events write again in a replay, as they were before.
+///
+/// An operator wants to know whether a replay has changed anything. A statement cannot tell, since
+/// it also counts a row that already had the values.
+struct ReplayedRows<'e> {
+    write: &'e TableWriter,
+    owners: Vec<EventEffect<'e>>,
+    rows: Vec<ConvertedRow<'e>>,
+    before: Vec<Option<RowTexts>>,
+}
+
+impl<'e> ReplayedRows<'e> {
+    async fn read(conn: &mut Conn<'_>, ready: &ReadyRows<'e>) -> Result<Self, DbError> {
+        let all = ready.owners.iter().zip(&ready.rows);
+        let replayed = all.filter(|((owner, _), _)| owner.matched.event.before_replay.is_some());
+        let (owners, rows): (_, Vec<_>) = replayed
+            .map(|((owner, _), row)| (*owner, row.clone()))
+            .unzip();
+        Ok(Self {
+            write: ready.write,
+            before: ready.write.read_texts(conn, &rows).await?,
+            owners,
+            rows,
+        })
+    }
+
+    /// Reads the rows again, and reports for each whether it is as it was.
+    async fn compare(
+        self,
+        conn: &mut Conn<'_>,
+        results: &mut Vec<EffectResult>,
+    ) -> Result<(), DbError> {
+        let after = self.write.read_texts(conn, &self.rows).await?;
+        for ((owner, before), after) in self.owners.into_iter().zip(self.before).zip(after) {
+            let is_equal = before == after;
+            results.push(EffectResult::new(
+                owner,
+                RowsChanged::OneCompared { is_equal },
+            ));
         }
         Ok(())
     }

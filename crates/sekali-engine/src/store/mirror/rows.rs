@@ -4,6 +4,7 @@
 //! many rows as one JSON array, so that one prepared statement serves a batch of any size.
 
 use sekali_db::error::DbError;
+use sekali_db::rows::placeholders;
 use sekali_db::{Conn, MYSQL_EXACT_KEY, Value, quoted};
 use sekali_sources::mirror::{ColumnKind, MirrorColumn, MirrorKind, MirrorTable, is_same_fraction};
 use serde_json::Value as Json;
@@ -463,10 +464,6 @@ impl OwnTable<'_> {
             .chain([data])
             .collect()
     }
-}
-
-fn placeholders(len: usize) -> String {
-    vec!["?"; len].join(", ")
 }
 
 /// Writes rows as a JSON array of objects. The last value of a row is JSON already.

@@ -25,7 +25,7 @@ use sekali_sources::app::FORWARD;
 use sekali_sources::{Effect, Source, Sources};
 
 use super::history::{EventPast, PlaceInEntity, read_pasts};
-use crate::store::redrive::{Requeue, requeue};
+use crate::store::redrive::{Requeue, RequeuedEvent, requeue};
 use crate::store::scan::EventFilter;
 
 /// Which events a replay takes, and what it runs for them.
@@ -192,14 +192,17 @@ impl ChooseReplayed {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
-        let mut queued = 0;
-        for EventChoice { seq, effects, past } in choices {
-            let Ok(effects) = effects else { continue };
-            let event = (*seq, past.before.status);
-            let how = self.requeue_of(past, effects);
-            queued += usize::from(requeue(conn, event, &how, Some(note), now_ms).await?);
-        }
-        Ok(queued)
+        let events = choices
+            .iter()
+            .filter_map(|EventChoice { seq, effects, past }| {
+                Some(RequeuedEvent {
+                    seq: *seq,
+                    status: past.before.status,
+                    how: self.requeue_of(past, effects.as_ref().ok()?),
+                })
+            });
+        let events = events.collect();
+        requeue(conn, events, Some(note), now_ms).await
     }
 
     fn choose(&self, past: &EventPast) -> Result<Vec<EffectRun>, Omission> {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Transaction};
-use sekali_engine::store::MAX_BODY_BYTES;
+use sekali_engine::store::page_len;
 use sekali_engine::store::payloads::StoredBody;
 
 use super::{EventRow, events_by_seq};
@@ -38,12 +38,6 @@ static PAYLOADS: Select = Select::new(
     "p.seq = {0}",
     NUMBER,
 );
-static LENGTHS: Select = Select::new(
-    "coalesce(raw_bytes, length(body)) as bytes",
-    "webhook_payloads",
-    "seq = {0}",
-    NUMBER,
-);
 
 impl Transaction for ReadEvents {
     /// The events, and how many entries of `seqs` were consumed.
@@ -55,7 +49,7 @@ impl Transaction for ReadEvents {
             return Ok((Vec::new(), 0));
         }
 
-        let consumed = self.fitting(conn).await?;
+        let consumed = page_len(conn, &self.seqs).await?;
         let rows: ValueRows<'_> = self.seqs[..consumed].iter().copied().collect();
         let events = events_by_seq(conn, &self.seqs[..consumed]).await?;
         let mut payloads: HashMap<i64, _> = conn
@@ -85,27 +79,5 @@ impl Transaction for ReadEvents {
             }
         };
         Ok((events.into_iter().map(event).collect(), consumed))
-    }
-}
-
-impl ReadEvents {
-    /// Returns how many of the first events fit in one batch.
-    /// The event that crosses the limit is included, so a batch is never empty.
-    pub(crate) async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
-        let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
-        let lengths: HashMap<usize, Option<i64>> = conn
-            .select_all(&LENGTHS, &rows, |index, row| Ok((index, row.get("bytes")?)))
-            .await
-            .step(Self::STEP)?
-            .into_iter()
-            .collect();
-        let mut bytes = 0;
-        let fits = |index: &usize| {
-            let fits = bytes < MAX_BODY_BYTES;
-            let len = lengths.get(index).copied().flatten().unwrap_or(0);
-            bytes += usize::try_from(len).unwrap_or(0);
-            fits
-        };
-        Ok((0..self.seqs.len()).take_while(fits).count())
     }
 }

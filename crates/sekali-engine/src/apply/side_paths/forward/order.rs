@@ -17,7 +17,7 @@ use crate::apply::decide::compare_for_sending;
 use crate::apply::load::{OwnerCache, SnapshotLoader};
 use crate::apply::prepare::{MatchedEvent, prepare_stored};
 use crate::apply::worker::Worker;
-use crate::apply::write::messages::forced_replay;
+use crate::apply::write::earlier_runs::EarlierRuns;
 use crate::store::entities::read_entities;
 use crate::store::{lock_entities, record_positions};
 
@@ -193,9 +193,10 @@ async fn order_event(
         raised.extend(stored.and_then(|stored| RaisedEvent::new(stored, other.status, placed)));
     }
 
+    let earlier = EarlierRuns::read(conn, &[&matched.event]).await?;
     let placed = HandlerPosition {
         sort_key: placement.sort_key.to_string(),
-        replayed_at: forced_replay(conn, &matched.event, None).await?,
+        replayed_at: earlier.forced_replay(matched.event.seq, None),
         is_latest_only: false,
     };
     Ok(ForwardOrder {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, ChangeKind, Conn, TableChange};
+use sekali_model::event::ClaimedEvent;
 use sekali_model::order::EffectOrder;
 use sekali_model::private::Private;
 use sekali_order::{
@@ -16,7 +17,8 @@ use sekali_sources::{
 };
 
 use crate::apply::load::{EventWithValues, SnapshotLoader};
-use crate::apply::prepare::{Exclusion, MatchedEvent, prepare_stored};
+use crate::apply::prepare::{Exclusion, MatchedEvent, prepare_again};
+use crate::store::EventPages;
 
 /// What one stored event does to a table.
 pub struct TableEvent {
@@ -24,6 +26,8 @@ pub struct TableEvent {
     pub origin: Origin,
     /// The event's source.
     pub source: Arc<Source>,
+    /// The size of the event's body.
+    pub body_bytes: usize,
     /// The private values of the event's body, which no error message may quote.
     pub private: Private,
     /// The event's upserts, updates and deletes of each row, in the order of its effects.
@@ -81,30 +85,61 @@ pub enum ChangedRows {
 }
 
 impl TableEvent {
-    /// Reads an event, with the type and entity that it would get today.
-    /// Returns `None` if it or its body is gone.
+    /// Reads events, and describes them like [`Self::of_each`].
     pub async fn read(
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
-        source: &Arc<Source>,
-        seq: i64,
+        seqs: &[i64],
         table: &str,
-    ) -> Result<Option<Self>> {
-        let matched =
-            prepare_stored(conn, source, seq, |effect| effect.destination().is_none()).await?;
-        let Some(matched) = matched else {
-            return Ok(None);
-        };
-        let Some(written) = loader.sources.tables().get(&table_identity(table)) else {
-            return Ok(None);
+    ) -> Result<BTreeMap<i64, Self>> {
+        let mut found = BTreeMap::new();
+        let mut pages = EventPages::new(seqs);
+        while let Some(events) = pages.next(conn).await? {
+            found.append(&mut Self::of_each(conn, loader, events, table).await?);
+        }
+        Ok(found)
+    }
+
+    /// Describes events, each with the type and entity that it would get today.
+    /// Returns them by `seq`, without those that have lost their bodies.
+    pub async fn of_each(
+        conn: &mut Conn<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        events: Vec<ClaimedEvent>,
+        table: &str,
+    ) -> Result<BTreeMap<i64, Self>> {
+        let mut found = BTreeMap::new();
+        let sources = loader.sources;
+        let Some(written) = sources.tables().get(&table_identity(table)) else {
+            return Ok(found);
         };
 
-        let ordered = EventWithValues::of(conn, loader.sources.tables(), &matched)
+        let is_wanted = |effect: &Effect| effect.destination().is_none();
+        for event in events {
+            if let Some(source) = sources.get(&event.source)
+                && let Some(matched) = prepare_again(source, event, is_wanted)
+            {
+                let event = Self::of(conn, loader, &matched, (table, written)).await?;
+                found.insert(matched.event.seq, event);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn of(
+        conn: &mut Conn<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        matched: &MatchedEvent,
+        (table, written): (&str, &WrittenTable),
+    ) -> Result<Self> {
+        let source = &matched.source;
+        let ordered = EventWithValues::of(conn, loader.sources.tables(), matched)
             .await?
             .for_order;
         let mut event = Self {
             origin: ordered.origin(),
             source: source.clone(),
+            body_bytes: matched.body.len(),
             private: matched.event.private.clone(),
             rows: BTreeMap::new(),
             opaque: Vec::new(),
@@ -126,8 +161,8 @@ impl TableEvent {
                 Err(_) => event.is_unusable |= may_write(effect, table),
             }
         }
-        event.add_handlers(&matched);
-        Ok(Some(event))
+        event.add_handlers(matched);
+        Ok(event)
     }
 
     /// Adds what one effect writes to the table.
