@@ -3,10 +3,11 @@
 //! These actions are recorded as attempt rows, which appear in the event's history.
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
+use sekali_db::rows::{Select, ValueRows, placeholders};
+use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::outbox::wake;
-use sekali_engine::store::{discard_reconciled, operator_attempt, read_state, row_keys};
+use sekali_engine::store::{discard_reconciled, operator_attempt, read_state};
 use sekali_model::event::{Delivery, EntityKey};
 use sekali_model::reason::{Reason, Status};
 use serde_json::json;
@@ -23,86 +24,114 @@ pub struct Erase {
     pub seq: i64,
 }
 
-const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased', status_reason = 'erased_by_operator', \
-    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_holder = null, state_before_replay = null \
-    where seq = ? and processing_status <> 'processing'";
-
-/// Also discards a message that is being sent.
-/// The relay thereby loses its lease, and stores no text of the answer.
-const DISCARD_MESSAGES: &str = "update webhook_outbox set processing_status = 'discarded', \
-    status_reason = 'erased_by_operator', next_attempt_at = null \
-    where inbox_seq = ? and processing_status in ('received', 'processing', 'failed', 'dead_letter')";
-
 impl Transaction for Erase {
     type Output = ();
     const STEP: &'static str = "erase an event";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        conn.wake_nodes().await?;
-        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let event_id = read_state(conn, self.seq).await?.event_id;
-        overwrite_deleted(conn).await?;
-
-        if conn
-            .execute(ERASE_EVENT, &[self.seq.into()])
-            .await
-            .step(Self::STEP)?
-            != 1
-        {
+        if erase_events(conn, &[self.seq]).await?.erased.is_empty() {
             return Err(Error::Conflict {
                 problem: format!("{event_id} is being processed; try again in a moment"),
             });
         }
-
-        const ORDERED_MESSAGES: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
-        let seq = [self.seq.into()];
-        let messages = conn
-            .query(ORDERED_MESSAGES, &seq, |row| {
-                Ok((row.get("order_key")?, row.get("seq")?))
-            })
-            .await
-            .step(Self::STEP)?;
-
-        for sql in [
-            "delete from webhook_payloads where seq = ?",
-            "delete from webhook_addresses where seq = ?",
-            "delete from webhook_customer_reads where inbox_seq = ?",
-            // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
-            "update webhook_attempts set message = null where inbox_seq = ? and attempt > 0",
-            "update webhook_variants set body = null, headers = '{}' where inbox_seq = ?",
-            "update webhook_outbox set body = null, topic = null, error_message = null, \
-             handler_response = null where inbox_seq = ?",
-            "update webhook_outbox_attempts set message = null \
-             where message_seq in (select seq from webhook_outbox where inbox_seq = ?)",
-            DISCARD_MESSAGES,
-        ] {
-            conn.execute(sql, &[self.seq.into()])
-                .await
-                .step(Self::STEP)?;
-        }
-        row_keys::forget(conn, self.seq, self.seq).await?;
-        forget_customer(conn, self.seq).await?;
-
-        // Discarded messages no longer block their successors.
-        wake(conn, &messages, now_ms).await?;
-        insert_attempts(
-            conn,
-            &[operator_attempt(
-                self.seq,
-                now_ms,
-                Status::Erased,
-                Reason::ErasedByOperator,
-            )],
-        )
-        .await
+        Ok(())
     }
 }
 
-/// Clears an event's customer id.
-async fn forget_customer(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
-    const FORGET: &str = "update webhook_inbox set customer_id = null where seq = ?";
-    let cleared = conn.execute(FORGET, &[seq.into()]).await;
-    cleared.step(Erase::STEP).map(drop)
+/// What [`erase_events`] did. An event that was pruned meanwhile is in neither list.
+pub(crate) struct ErasedEvents {
+    pub(crate) erased: Vec<i64>,
+    /// The events that were left, because a worker is processing them.
+    pub(crate) running: Vec<i64>,
+}
+
+/// Erases events as [`Erase`] says.
+pub(crate) async fn erase_events(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<ErasedEvents> {
+    const STEP: &str = Erase::STEP;
+    static STATUS: Select = Select::new(
+        "seq, processing_status",
+        "webhook_inbox",
+        "seq = {0}",
+        &[Kind::Int],
+    );
+    static ORDERED_MESSAGES: Select = Select::new(
+        "order_key, seq",
+        "webhook_outbox",
+        "inbox_seq = {0} and order_key is not null",
+        &[Kind::Int],
+    );
+    conn.wake_nodes().await?;
+    let now_ms = conn.now_ms().await.step(STEP)?;
+    overwrite_deleted(conn).await?;
+
+    const ERASE: &str = "update webhook_inbox set processing_status = 'erased', status_reason = 'erased_by_operator', \
+        response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_holder = null, \
+        state_before_replay = null, customer_id = null where processing_status <> 'processing' and seq in (?)";
+    run_for_events(conn, &[ERASE], seqs).await?;
+    let all = ValueRows::from_iter(seqs.iter().copied());
+    let found = conn.select_all(&STATUS, &all, |_, row| {
+        Ok((row.get::<i64>("seq")?, row.get("processing_status")?))
+    });
+    let mut events = ErasedEvents {
+        erased: Vec::new(),
+        running: Vec::new(),
+    };
+    for (seq, status) in found.await.step(STEP)? {
+        match status {
+            Some(Status::Erased) => events.erased.push(seq),
+            _ => events.running.push(seq),
+        }
+    }
+
+    let erased = ValueRows::from_iter(events.erased.iter().copied());
+    let messages = conn.select_all(&ORDERED_MESSAGES, &erased, |_, row| {
+        Ok((row.get("order_key")?, row.get("seq")?))
+    });
+    let messages = messages.await.step(STEP)?;
+
+    let contents = [
+        "delete from webhook_payloads where seq in (?)",
+        "delete from webhook_addresses where seq in (?)",
+        "delete from webhook_row_keys where seq in (?)",
+        "delete from webhook_customer_reads where inbox_seq in (?)",
+        // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
+        "update webhook_attempts set message = null where attempt > 0 and inbox_seq in (?)",
+        "update webhook_variants set body = null, headers = '{}' where inbox_seq in (?)",
+        "update webhook_outbox set body = null, topic = null, error_message = null, \
+         handler_response = null where inbox_seq in (?)",
+        "update webhook_outbox_attempts set message = null \
+         where message_seq in (select seq from webhook_outbox where inbox_seq in (?))",
+        // This also discards a message that is being sent.
+        // The relay thereby loses its lease, and stores no text of the answer.
+        "update webhook_outbox set processing_status = 'discarded', status_reason = 'erased_by_operator', \
+         next_attempt_at = null where processing_status in ('received', 'processing', 'failed', 'dead_letter') \
+         and inbox_seq in (?)",
+    ];
+    run_for_events(conn, &contents, &events.erased).await?;
+
+    // Discarded messages no longer block their successors.
+    wake(conn, &messages, now_ms).await?;
+    let note = |seq: &i64| operator_attempt(*seq, now_ms, Status::Erased, Reason::ErasedByOperator);
+    insert_attempts(conn, &Vec::from_iter(events.erased.iter().map(note))).await?;
+    Ok(events)
+}
+
+/// Runs statements whose one `?` stands for a list of events.
+pub(crate) async fn run_for_events(
+    conn: &mut Conn<'_>,
+    statements: &[&str],
+    seqs: &[i64],
+) -> Result<()> {
+    if seqs.is_empty() {
+        return Ok(());
+    }
+    let values = Vec::from_iter(seqs.iter().copied().map(Value::Int));
+    for sql in statements {
+        let sql = sql.replace('?', &placeholders(seqs.len()));
+        conn.execute(&sql, &values).await.step(Erase::STEP)?;
+    }
+    Ok(())
 }
 
 /// Makes SQLite overwrite what this connection deletes from now on.

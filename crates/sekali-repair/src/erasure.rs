@@ -19,6 +19,7 @@ use sekali_status::reports::{EventRow, ReadClock};
 use serde::Serialize;
 
 mod customer;
+mod entity_events;
 mod kept;
 mod linked;
 mod mirror;
@@ -36,17 +37,17 @@ pub use plan::{ErasurePlan, ErasureSelection, EventToErase, FindEntities, plan};
 pub use search::{FoundEntity, TextMatches, search};
 pub use sekali_status::matching::{MatchMode, SearchHits};
 
+use entity_events::{IndexedEvents, WithOtherEvents};
 use kept::{DeleteKept, find_kept};
 use notes::scrub_notes;
 use origins::{ListKeyHandling, find_origins, mask_origins};
-use plan::{HasOtherEvents, IndexedEvents};
-use steps::{EraseEvents, HideEntity, ObtainKey, SaveMarks};
+use steps::{EraseEvents, HideEntities, ObtainKey, SaveMarks};
 
 /// The deadline of a query that has to read a whole table.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// How many events or marks one transaction changes. On SQLite, deliveries wait for it.
-const BATCH_LEN: usize = 50;
+/// How many events, entities or marks one transaction changes. On SQLite, deliveries wait for it.
+const BATCH_LEN: usize = 200;
 
 /// What an erasure did.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -147,12 +148,15 @@ pub async fn erase(
     let entities = &plan.entities - &unfinished;
     mask_origins(store, &key, &entities, ListKeyHandling::Forget, |_| {}).await?;
     erased.kept_requests = store.write(DeleteKept(plan.kept_requests)).await?;
-    for entity in entities {
-        let hide = HideEntity {
+    for entities in Vec::from_iter(entities).chunks(BATCH_LEN) {
+        let hide = HideEntities {
             key: key.clone(),
-            events: IndexedEvents { entity, also: None },
+            events: IndexedEvents {
+                entities: entities.to_vec(),
+                also: None,
+            },
         };
-        erased.entities += usize::from(store.write(hide).await?);
+        erased.entities += store.write(hide).await?;
     }
 
     // A delivery may have read the marks before they were stored, and committed after the plan was
@@ -202,7 +206,10 @@ pub async fn hide_if_last(
         entity_id: event.entity_id.clone(),
     };
     if plan::is_absent_or_masked(&entity.entity_id)
-        || store.read(HasOtherEvents(entity.clone())).await?
+        || !store
+            .read(WithOtherEvents(vec![entity.clone()]))
+            .await?
+            .is_empty()
     {
         return Ok(HideResult::HasOtherEvents);
     }
@@ -219,7 +226,7 @@ pub async fn hide_if_last(
         .await?;
 
     let events = IndexedEvents {
-        entity,
+        entities: vec![entity],
         also: Some(event.seq),
     };
     let kept = find_kept(store, sources, &ErasureSelection::default(), &entities).await?;
@@ -233,13 +240,11 @@ pub async fn hide_if_last(
     )
     .await?;
 
-    if !store
-        .write(HideEntity {
-            key: key.clone(),
-            events,
-        })
-        .await?
-    {
+    let hide = HideEntities {
+        key: key.clone(),
+        events,
+    };
+    if store.write(hide).await? == 0 {
         return Ok(HideResult::HasOtherEvents);
     }
 

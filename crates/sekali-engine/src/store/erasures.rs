@@ -4,17 +4,19 @@
 //! mark* is a row under the mask, which says which late events must be erased on arrival.
 //! `sekali_repair::erasure` does the erasing, and admission reads the marks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Value};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
+use sekali_db::{Conn, Kind, Value, from_row};
 use sekali_model::erased::{MASK_PREFIX, mentions};
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
 use sekali_order::EntityOrigins;
 use sha2::{Digest as _, Sha256};
 
-use super::entities::{columns, lock_entities};
+use super::entities::{OF_ENTITY, columns, key_rows, lock_entities};
 use super::undecodable::{PLACEHOLDER, read_json};
 
 /// The secret key from which all masks are computed. The first erasure creates it.
@@ -138,33 +140,51 @@ impl ErasureMark {
             false
         }
     }
+}
 
-    /// Stores the erasure mark. If the mask has one already, the later time and the higher version
-    /// are kept.
-    pub async fn save(self, conn: &mut Conn<'_>, mask: &str) -> Result<()> {
-        const STEP: &str = "mark an erasure";
-        const READ: &str = "select erased_at, version from webhook_erasures where digest = ?";
-        const INSERT: &str =
-            "insert into webhook_erasures (erased_at, version, digest) values (?, ?, ?)";
-        const UPDATE: &str =
-            "update webhook_erasures set erased_at = ?, version = ? where digest = ?";
+/// Stores erasure marks by their masks. If a mask has one already, the later time and the higher
+/// version are kept.
+pub async fn save_marks(conn: &mut Conn<'_>, marks: BTreeMap<String, ErasureMark>) -> Result<()> {
+    const STEP: &str = "mark an erasure";
+    static READ: Select = Select::new(
+        "erased_at, version",
+        "webhook_erasures",
+        "digest = {0}",
+        &[Kind::Key],
+    );
+    static SAVE: Insert = Insert::new(
+        "webhook_erasures",
+        &[
+            ("digest", Kind::Key),
+            ("erased_at", Kind::Int),
+            ("version", Kind::Int),
+        ],
+        OnConflict::Update {
+            key: "digest",
+            columns: &["erased_at", "version"],
+        },
+    );
 
-        let earlier: Option<(Option<i64>, Option<i64>)> = conn
-            .query_one(READ, &[mask.into()], |row| {
-                Ok((row.get("erased_at")?, row.get("version")?))
-            })
-            .await
-            .step(STEP)?;
-
-        let (erased_at, version) = earlier.unwrap_or_default();
-        let values = [
-            self.erased_at_ms.max(erased_at).into(),
-            self.version.max(version).into(),
-            mask.into(),
-        ];
-        let sql = if earlier.is_some() { UPDATE } else { INSERT };
-        conn.execute(sql, &values).await.step(STEP).map(drop)
+    let mut masks = ValueRows::with_capacity(1, marks.len());
+    for mask in marks.keys() {
+        masks.push([Value::Text(mask)]);
     }
+    let earlier = conn.select_each(&READ, &masks, |row| {
+        Ok(from_row!(row => ErasureMark { erased_at_ms: row.get("erased_at")?, version }))
+    });
+    let earlier = earlier.await.step(STEP)?;
+
+    let mut rows = ValueRows::with_capacity(3, marks.len());
+    for ((mask, mark), mut earlier) in marks.iter().zip(earlier) {
+        let earlier = earlier.pop().unwrap_or_default();
+        rows.push([
+            Value::Text(mask),
+            mark.erased_at_ms.max(earlier.erased_at_ms).into(),
+            mark.version.max(earlier.version).into(),
+        ]);
+    }
+    let saved = conn.change(BulkWrite::insert(&SAVE, rows)).await;
+    saved.step(STEP).map(drop)
 }
 
 /// What the erasures of an object, its customer and its tenant mean for a read of that object.
@@ -215,35 +235,32 @@ impl ObjectErasure {
     }
 }
 
-/// Locks an erased entity for which a new event has arrived, and restores its position.
+/// Locks erased entities for which new events have arrived, and restores their positions.
 ///
-/// The erasure moved the position to the entity's mask.
+/// The erasure moved each position to its entity's mask.
 /// It is copied back unless the entity has a position again, or was reset.
-pub async fn revive(conn: &mut Conn<'_>, key: &ErasureKey, entity: &EntityKey) -> Result<()> {
+pub async fn revive(conn: &mut Conn<'_>, key: &ErasureKey, entities: &[EntityKey]) -> Result<()> {
     let now_ms = conn.now_ms().await.step("lock an erased entity")?;
-    let states = lock_entities(conn, [entity.clone()].into_iter(), now_ms).await?;
+    let mut states = lock_entities(conn, entities.iter().cloned(), now_ms).await?;
+    states.retain(|_, state| state.position.is_none() && state.reset_at_ms.is_none());
 
-    let is_blank = states
-        .values()
-        .all(|state| state.position.is_none() && state.reset_at_ms.is_none());
-    if is_blank {
-        copy_entity(conn, &key.entity(entity), entity, str::to_owned).await?;
-    }
-    Ok(())
+    let blank = Vec::from_iter(states.into_keys());
+    let masks = Vec::from_iter(blank.iter().map(|entity| key.entity(entity)));
+    copy_entities(conn, &masks, &blank, |_, id| id.to_owned()).await
 }
 
-/// Copies an entity's position, state and origins to another key.
-/// Every event id in them is passed through `rename`.
+/// Copies the position, state and origins of each entity in `from` to the key at the same index of
+/// `to`. Every event id in them is passed through `rename`, with the entity in `from`.
 ///
-/// Does nothing if `from` has no row.
-pub async fn copy_entity(
+/// An entity without a row is left out.
+pub async fn copy_entities(
     conn: &mut Conn<'_>,
-    from: &EntityKey,
-    to: &EntityKey,
-    rename: impl Fn(&str) -> String + Sync,
+    from: &[EntityKey],
+    to: &[EntityKey],
+    rename: impl Fn(&EntityKey, &str) -> String + Sync,
 ) -> Result<()> {
-    const STEP: &str = "copy an entity";
-    // The integer columns, in the order in which the update below sets them.
+    const STEP: &str = "copy entities";
+    // The integer columns, in the order in which the update sets them.
     const NUMBERS: [&str; 6] = [
         "version",
         "occurred_at",
@@ -252,43 +269,64 @@ pub async fn copy_entity(
         "reset_at",
         "shared_at",
     ];
-    const KEY: &str = "source = ? and scope = ? and entity_type = ? and entity_id = ?";
-
-    let read = format!(
-        "select {}, last_event_id, state, origins from webhook_entities where {KEY}",
-        NUMBERS.join(", ")
+    static READ: Select = Select::new(
+        "version, occurred_at, type_rank, deleted, reset_at, shared_at, last_event_id, state, origins",
+        "webhook_entities",
+        OF_ENTITY,
+        &[Kind::Key; 4],
     );
-    let found = conn
-        .query_one(&read, &columns(from), |row| {
-            let numbers: Result<Vec<Option<i64>>, _> =
-                NUMBERS.iter().map(|name| row.get(name)).collect();
-            let last_event_id = row
-                .get::<Option<String>>("last_event_id")?
-                .map(|id| rename(&id));
-            let state = row.get("state")?;
-            // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
-            let origins = read_json(row, "origins").map(|json| {
-                EntityOrigins::rename_events(&json, &rename)
-                    .unwrap_or_else(|| PLACEHOLDER.to_owned())
-            });
-            Ok((numbers?, [last_event_id, state, origins]))
-        })
-        .await
-        .step(STEP)?;
-    let Some((numbers, texts)) = found else {
+    static WRITE: Update = Update::new(
+        "webhook_entities",
+        "version = {4}, occurred_at = {5}, type_rank = {6}, deleted = {7}, reset_at = {8}, \
+         shared_at = coalesce({9}, shared_at), last_event_id = {10}, state = {11}, origins = {12}",
+        OF_ENTITY,
+        &[
+            Kind::Key,
+            Kind::Key,
+            Kind::Key,
+            Kind::Key,
+            Kind::Int,
+            Kind::Int,
+            Kind::Int,
+            Kind::Int,
+            Kind::Int,
+            Kind::Int,
+            Kind::Key,
+            Kind::Key,
+            Kind::Text,
+        ],
+    );
+
+    let keys = key_rows(from);
+    let found = conn.select_all(&READ, &keys, |index, row| {
+        let rename = |id: &str| rename(&from[index], id);
+        let numbers: Result<Vec<Option<i64>>, _> =
+            NUMBERS.iter().map(|name| row.get(name)).collect();
+        let last_event_id = row.get::<Option<String>>("last_event_id")?;
+        let state = row.get("state")?;
+        // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
+        let origins = read_json(row, "origins").map(|json| {
+            EntityOrigins::rename_events(&json, &rename).unwrap_or_else(|| PLACEHOLDER.to_owned())
+        });
+        let texts = [last_event_id.as_deref().map(rename), state, origins];
+        Ok((&to[index], numbers?, texts))
+    });
+    let found = found.await.step(STEP)?;
+    if found.is_empty() {
         return Ok(());
-    };
+    }
 
-    // Locking also creates the row that the update needs.
+    // Locking also creates the rows that the update needs.
     let now_ms = conn.now_ms().await.step(STEP)?;
-    lock_entities(conn, [to.clone()].into_iter(), now_ms).await?;
+    let targets = Vec::from_iter(found.iter().map(|(key, ..)| (*key).clone()));
+    lock_entities(conn, targets.into_iter(), now_ms).await?;
 
-    let write = format!(
-        "update webhook_entities set version = ?, occurred_at = ?, type_rank = ?, deleted = ?, reset_at = ?, \
-        shared_at = coalesce(?, shared_at), last_event_id = ?, state = ?, origins = ? where {KEY}"
-    );
-    let mut values: Vec<Value<'_>> = numbers.into_iter().map(Value::from).collect();
-    values.extend(texts.iter().map(|text| Value::from(text.as_deref())));
-    values.extend(columns(to));
-    conn.execute(&write, &values).await.step(STEP).map(drop)
+    let mut rows = ValueRows::with_capacity(13, found.len());
+    for (key, numbers, texts) in &found {
+        let numbers = numbers.iter().copied().map(Value::from);
+        let texts = texts.iter().map(|text| Value::from(text.as_deref()));
+        rows.push_values(columns(key).into_iter().chain(numbers).chain(texts));
+    }
+    let written = conn.change(BulkWrite::update(&WRITE, rows)).await;
+    written.step(STEP).map(drop)
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::rows::placeholders;
 use sekali_db::{Conn, Store, Transaction, Value, from_row};
 use sekali_engine::store::mirror::positions::{self, ObjectKey};
 use sekali_engine::store::mirror::{FindTables, FoundTables, RowFilter};
@@ -153,27 +154,24 @@ impl Transaction for FindObjects {
             account,
             wanted,
         } = self;
-        let (condition, values) = match wanted {
-            Wanted::All => ("object_id <> ?", &[String::new()][..]),
-            Wanted::OfCustomer(id) => ("customer_id = ?", std::slice::from_ref(id)),
-            Wanted::WithIds(ids) => ("object_id = ?", &ids[..]),
+        let (comparison, values) = match wanted {
+            Wanted::All => ("object_id not in", &[String::new()][..]),
+            Wanted::OfCustomer(id) => ("customer_id in", std::slice::from_ref(id)),
+            Wanted::WithIds(ids) => ("object_id in", &ids[..]),
         };
-        let names = Vec::from_iter(
-            every_kind(mirror)
-                .into_iter()
-                .map(|kind| Value::Text(&kind.name)),
-        );
-        let sql = format!(
-            "select kind, object_id from webhook_mirror_rows where source = ? and scope = ? and {condition} and kind in ({})",
-            vec!["?"; names.len()].join(", ")
-        );
+        let kinds = every_kind(mirror);
         let mut found = Vec::new();
-        for value in values {
-            let values = [
-                &[&*mirror.source, account, value].map(Value::Text)[..],
-                &names,
-            ]
-            .concat();
+        for values in values.chunks(PAGE_LEN) {
+            let sql = format!(
+                "select kind, object_id from webhook_mirror_rows where source = ? and scope = ? \
+                 and {comparison} ({}) and kind in ({})",
+                placeholders(values.len()),
+                placeholders(kinds.len())
+            );
+            let mut texts = vec![&*mirror.source, account];
+            texts.extend(values.iter().map(String::as_str));
+            texts.extend(kinds.iter().map(|kind| &*kind.name));
+            let values = Vec::from_iter(texts.into_iter().map(Value::Text));
             let keys = conn.query(&sql, &values, |row| {
                 Ok(from_row!(row => ObjectKey { kind, account: account.clone(), id: row.get("object_id")? }))
             });
@@ -182,7 +180,6 @@ impl Transaction for FindObjects {
 
         let linked = self.find_linked(conn, &found).await?;
         found.extend(linked);
-        let kinds = every_kind(mirror);
         let entities = found.iter().filter_map(|key| {
             let kind = kinds.iter().find(|kind| kind.name == key.kind)?;
             Some(entity_of(mirror, kind, account, &key.id))

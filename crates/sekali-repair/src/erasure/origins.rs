@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_db::rows::{BulkWrite, Select, Update, ValueRows};
+use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_engine::store::undecodable;
 use sekali_model::event::EntityKey;
@@ -14,6 +15,9 @@ use sekali_order::{Origin, shared};
 use super::plan::is_absent_or_masked;
 use super::{BATCH_LEN, SCAN_TIMEOUT};
 use crate::corrections::overwrite_deleted;
+
+/// The most `like` patterns that one scan of the table tries on each entry.
+const MAX_PATTERNS: usize = 50;
 
 /// What happens to the keys that a list of an erased entity remembers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +40,7 @@ pub(super) async fn find_origins(
     // The table has to be scanned with `like` patterns, each for the start of an entity's key as a
     // JSON array. If there are many entities, only their source and tenant are matched, so that the
     // table is read once.
-    let len = if entities.len() > BATCH_LEN { 2 } else { 4 };
+    let len = if entities.len() > MAX_PATTERNS { 2 } else { 4 };
     let pattern = |entity: &EntityKey| {
         let key = serde_json::json!(
             [
@@ -63,7 +67,7 @@ pub(super) async fn find_origins(
         .collect();
 
     let mut found = Vec::new();
-    for patterns in patterns.chunks(BATCH_LEN) {
+    for patterns in patterns.chunks(MAX_PATTERNS) {
         found.extend(store.read(FindOrigins(patterns.to_vec())).await?);
     }
     Ok(found)
@@ -150,16 +154,16 @@ impl Transaction for MaskOrigins {
     const STEP: &'static str = "mask the origins of rows";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
-        const READ: &str =
-            "select origins from webhook_origins where table_name = ? and row_key = ?";
-        const WRITE: &str =
-            "update webhook_origins set origins = ? where table_name = ? and row_key = ?";
+        const KEY: &str = "table_name = {0} and row_key = {1}";
+        static LOCK: Select =
+            Select::new("origins", "webhook_origins", KEY, &[Kind::Key; 2]).locking();
+        static WRITE: Update = Update::new(
+            "webhook_origins",
+            "origins = {2}",
+            KEY,
+            &[Kind::Key, Kind::Key, Kind::Text],
+        );
         overwrite_deleted(conn).await?;
-        let read = if conn.is_local() {
-            READ.to_owned()
-        } else {
-            format!("{READ} for update")
-        };
 
         let mask = |origin: &Origin| {
             if !self.entities.contains(&origin.entity) {
@@ -175,24 +179,29 @@ impl Transaction for MaskOrigins {
             Some(masked)
         };
 
-        let mut changed = Vec::new();
-        for entry @ (table, row) in &self.entries {
-            let json = conn
-                .query_value::<Option<String>>(&read, &[Value::Text(table), Value::Text(row)])
-                .await
-                .step(Self::STEP)?;
-            let Some(json) = json.flatten() else { continue };
+        let mut keys = ValueRows::with_capacity(2, self.entries.len());
+        for (table, row) in &self.entries {
+            keys.push([Value::Text(table), Value::Text(row)]);
+        }
+        let stored = conn.select_all(&LOCK, &keys, |index, row| {
+            Ok((&self.entries[index], row.get::<Option<String>>("origins")?))
+        });
 
+        let mut changed = Vec::new();
+        for (entry, json) in stored.await.step(Self::STEP)? {
+            let Some(json) = json else { continue };
             let masked =
                 shared::replace_origins(&json, mask, self.lists == ListKeyHandling::Forget)
                     .map_err(|cause| undecodable::entry(entry, &cause))?;
-            if let Some(masked) = masked {
-                conn.execute(WRITE, &[&masked, table, row].map(|text| Value::Text(text)))
-                    .await
-                    .step(Self::STEP)?;
-                changed.push(masked);
-            }
+            changed.extend(masked.map(|masked| (entry, masked)));
         }
-        Ok(changed)
+
+        let mut rows = ValueRows::with_capacity(3, changed.len());
+        for ((table, row), json) in &changed {
+            rows.push([table, row, json].map(|text| Value::Text(text)));
+        }
+        let written = conn.change(BulkWrite::update(&WRITE, rows)).await;
+        written.step(Self::STEP)?;
+        Ok(changed.into_iter().map(|(_, json)| json).collect())
     }
 }

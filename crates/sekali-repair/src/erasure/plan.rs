@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::rows::placeholders;
 use sekali_db::{Conn, NamedRow, Store, Transaction, Value, from_row};
-use sekali_engine::store::entities::{columns, read_entity};
+use sekali_engine::store::entities::read_entities;
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
@@ -273,6 +274,51 @@ pub async fn plan(
     Ok(plan)
 }
 
+/// Finds all events of these entities, with one pass over the events of each tenant.
+async fn events_of(conn: &mut Conn<'_>, entities: &BTreeSet<EntityKey>) -> Result<Vec<i64>> {
+    const OF_TENANT: &str = "select seq, source, scope, entity_type, entity_id, event_id from webhook_inbox \
+        where source = ? and scope = ?";
+    const PAGE_LEN: usize = 10_000;
+
+    let mut seqs = Vec::new();
+    let mut read = |row: &NamedRow<'_>| {
+        if entities.contains(&entity_of(row)?) {
+            seqs.push(row.get("seq")?);
+        }
+        row.get::<String>("event_id")
+    };
+    for (tenant, ids) in ids_by_tenant(entities) {
+        if ids.len() <= IDS_PER_QUERY {
+            let sql = format!("{OF_TENANT} and entity_id in ({})", placeholders(ids.len()));
+            let values = [&tenant[..], &ids].concat();
+            conn.query(&sql, &values, &mut read).await.step(STEP)?;
+            continue;
+        }
+
+        // A statement for each few hundred ids would read the tenant's events each time.
+        let sql = format!("{OF_TENANT} and event_id > ? order by event_id limit {PAGE_LEN}");
+        let mut after = Some(String::new());
+        while let Some(event_id) = after {
+            let values = [&tenant[..], &[Value::Text(&event_id)]].concat();
+            after = conn.query(&sql, &values, &mut read).await.step(STEP)?.pop();
+        }
+    }
+    Ok(seqs)
+}
+
+/// Groups the ids of entities by their source and tenant, all as the values of a statement.
+pub(super) fn ids_by_tenant<'e>(
+    entities: impl IntoIterator<Item = &'e EntityKey>,
+) -> Vec<([Value<'e>; 2], Vec<Value<'e>>)> {
+    let mut tenants = BTreeMap::<[&str; 2], Vec<_>>::new();
+    for entity in entities {
+        let ids = tenants.entry([&entity.source, &entity.scope]).or_default();
+        ids.push(Value::Text(&entity.entity_id));
+    }
+    let with_values = |(tenant, ids): ([&'e str; 2], _)| (tenant.map(Value::Text), ids);
+    tenants.into_iter().map(with_values).collect()
+}
+
 struct ReadPlan(ErasureSelection);
 
 impl Transaction for ReadPlan {
@@ -298,61 +344,42 @@ impl Transaction for ReadPlan {
             ..ErasurePlan::default()
         };
 
-        let mut conditions = Vec::new();
         if let Some((source, scope)) = tenant {
-            conditions.push((
-                "source = ? and scope = ?".to_owned(),
-                vec![Value::Text(source), Value::Text(scope)],
-            ));
+            const OF_TENANT: &str = "source = ? and scope = ?";
+            let values = [Value::Text(source), Value::Text(scope)];
+            plan.events = EventToErase::read(conn, OF_TENANT, &values).await?;
+
+            let sql = format!(
+                "select source, scope, entity_type, entity_id, version from webhook_entities where {OF_TENANT}"
+            );
+            let stored = conn.query(&sql, &values, |row| {
+                Ok((entity_of(row)?, row.get("version")?))
+            });
+            for (entity, version) in stored.await.step(STEP)? {
+                if !is_absent_or_masked(&entity.entity_id) {
+                    plan.add(entity, version);
+                }
+            }
         }
 
         // If an entity was hidden before, its version is stored under its mask.
         let key = ErasureKey::read(conn).await?;
-        for entity in entities {
-            let hidden = match &key {
-                Some(key) => read_entity(conn, &key.entity(entity)).await?.position,
-                None => None,
-            };
-            plan.add(entity.clone(), hidden.and_then(|position| position.version));
-        }
-
-        let entities: Vec<&EntityKey> = entities.iter().collect();
-        for alike in entities.chunk_by(|one, next| {
-            (&one.source, &one.scope, &one.entity_type)
-                == (&next.source, &next.scope, &next.entity_type)
-        }) {
-            for some in alike.chunks(IDS_PER_QUERY) {
-                let mut values = columns(some[0])[..3].to_vec();
-                values.extend(some.iter().map(|entity| Value::Text(&entity.entity_id)));
-                let ids = placeholders(some.len());
-                conditions.push((
-                    format!(
-                        "source = ? and scope = ? and entity_type = ? and entity_id in ({ids})"
-                    ),
-                    values,
-                ));
-            }
-        }
-
-        for (condition, values) in &conditions {
-            plan.events
-                .extend(EventToErase::read(conn, condition, values).await?);
-            let sql = format!(
-                "select source, scope, entity_type, entity_id, version from webhook_entities where {condition}"
+        let masks = Vec::from_iter(
+            entities
+                .iter()
+                .map(|entity| Some(key.as_ref()?.entity(entity))),
+        );
+        let keys = Vec::from_iter(entities.iter().chain(masks.iter().flatten()).cloned());
+        let states = read_entities(conn, keys.into_iter()).await?;
+        let version = |key: &EntityKey| states.get(key)?.position.as_ref()?.version;
+        for (entity, mask) in entities.iter().zip(&masks) {
+            plan.add(
+                entity.clone(),
+                version(entity).max(mask.as_ref().and_then(version)),
             );
-            let stored = conn
-                .query(&sql, values, |row| {
-                    Ok((entity_of(row)?, row.get("version")?))
-                })
-                .await
-                .step(STEP)?;
-            for (entity, version) in stored
-                .into_iter()
-                .filter(|(entity, _)| !is_absent_or_masked(&entity.entity_id))
-            {
-                plan.add(entity, version);
-            }
         }
+        let seqs = events_of(conn, entities).await?;
+        plan.events.extend(EventToErase::by_seq(conn, &seqs).await?);
 
         // Add the events that were selected singly or by their customer, and then their entities.
         plan.events
@@ -375,10 +402,6 @@ impl Transaction for ReadPlan {
         }
         Ok(plan)
     }
-}
-
-fn placeholders(len: usize) -> String {
-    vec!["?"; len].join(", ")
 }
 
 /// Finds the entities of a tenant that have one of these ids, whatever their type.
@@ -462,77 +485,5 @@ impl FindEntities {
             }
         }
         Ok(found)
-    }
-}
-
-/// Reads whether an entity has an event that is not erased.
-pub(super) struct HasOtherEvents(pub(super) EntityKey);
-
-impl Transaction for HasOtherEvents {
-    type Output = bool;
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const OTHER: &str = "select 1 from webhook_inbox where processing_status <> 'erased' and source = ? and scope = ? \
-            and entity_type = ? and entity_id = ?";
-        const INDEXED: &str = "select 1 from webhook_positions p join webhook_inbox i on i.seq = p.seq where p.source = ? and p.scope = ? \
-            and p.entity_type = ? and p.entity_id = ? and i.processing_status <> 'erased' limit 1";
-        const OLDEST_CHUNK: &str =
-            "select seqs from webhook_parcels where source = ? order by id limit 1";
-        let key = columns(&self.0);
-        let mut queries = vec![
-            INDEXED.to_owned(),
-            format!("{OTHER} and next_attempt_at is not null limit 1"),
-        ];
-
-        // An event that no worker has processed yet is not in the index, so the queued events are
-        // searched too. Nodes commit out of order, hence the margin.
-        let oldest = conn
-            .query_value::<String>(OLDEST_CHUNK, &key[..1])
-            .await
-            .step(STEP)?;
-        if let Some(first) = oldest.and_then(|seqs| {
-            sekali_engine::store::chunks::parse_seqs(&seqs)
-                .into_iter()
-                .min()
-        }) {
-            queries.push(format!("{OTHER} and seq >= {} limit 1", first - 10_000));
-        }
-
-        for sql in queries {
-            if conn
-                .fetch_one(&sql, &key, |_| Ok(()))
-                .await
-                .step(STEP)?
-                .is_some()
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-}
-
-/// Reads an entity's events from the index of positions.
-#[derive(Clone)]
-pub(super) struct IndexedEvents {
-    pub(super) entity: EntityKey,
-    /// An event that may be missing from the index, because it was erased before a worker processed
-    /// it.
-    pub(super) also: Option<i64>,
-}
-
-impl Transaction for IndexedEvents {
-    type Output = Vec<EventToErase>;
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const INDEXED: &str = "select seq from webhook_positions where source = ? and scope = ? and entity_type = ? and entity_id = ?";
-        let mut seqs = conn
-            .query_column::<i64>(INDEXED, &columns(&self.entity))
-            .await
-            .step(STEP)?;
-        seqs.extend(self.also.filter(|seq| !seqs.contains(seq)));
-        EventToErase::by_seq(conn, &seqs).await
     }
 }

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
+use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Update, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value, from_row};
-use sekali_engine::store::entities::columns;
+use sekali_engine::store::entities::{OF_ENTITY, columns, key_rows};
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
 use serde::{Deserialize, Serialize};
@@ -426,12 +426,10 @@ async fn not_dismissed(
 /// Deletes the objects whose events have arrived.
 /// Otherwise they would count as unhandled again once those events are pruned.
 pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
-    for (object, state) in not_dismissed(conn, &source.into()).await? {
-        if state == LossState::Arrived {
-            forget(conn, &object.entity).await?;
-        }
-    }
-    Ok(())
+    let mut objects = not_dismissed(conn, &source.into()).await?;
+    objects.retain(|(_, state)| *state == LossState::Arrived);
+    let entities = Vec::from_iter(objects.into_iter().map(|(object, _)| object.entity));
+    forget(conn, &entities).await
 }
 
 /// Dismisses a source's unhandled objects. Each is reported again if it loses another event.
@@ -442,21 +440,26 @@ impl Transaction for DismissUnhandled {
     const STEP: &'static str = "dismiss a problem";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const DISMISS: &str = "update webhook_unhandled set dismissed = 1 \
-            where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+        static DISMISS: Update = Update::new(
+            "webhook_unhandled",
+            "dismissed = 1",
+            OF_ENTITY,
+            &[Kind::Key; 4],
+        );
         // Only the objects that are reported now, because the operator has seen no others.
-        for object in ReadUnhandled(self.0.as_str().into()).run(conn).await? {
-            let key = columns(&object.entity);
-            conn.execute(DISMISS, &key).await.step(Self::STEP)?;
-        }
-        Ok(())
+        let objects = ReadUnhandled(self.0.as_str().into()).run(conn).await?;
+        let entities = Vec::from_iter(objects.into_iter().map(|object| object.entity));
+        let dismissed = conn
+            .change(BulkWrite::update(&DISMISS, key_rows(&entities)))
+            .await;
+        dismissed.step(Self::STEP).map(drop)
     }
 }
 
-/// Deletes the record of an entity's lost events.
-pub async fn forget(conn: &mut Conn<'_>, entity: &EntityKey) -> Result<()> {
-    const DELETE: &str = "delete from webhook_unhandled where source = ? and scope = ? and entity_type = ? and entity_id = ?";
-    conn.execute(DELETE, &columns(entity))
+/// Deletes the records of these entities' lost events.
+pub async fn forget(conn: &mut Conn<'_>, entities: &[EntityKey]) -> Result<()> {
+    static DELETE: Delete = Delete::new("webhook_unhandled", OF_ENTITY, &[Kind::Key; 4]);
+    conn.change(BulkWrite::delete(&DELETE, key_rows(entities)))
         .await
         .step(STEP)
         .map(drop)

@@ -83,7 +83,7 @@ async fn erase_or_revive(
     let predates_erasure = marks.iter().any(|mark| mark.covers(&event.position));
     if !repeats_erased_event && !predates_erasure {
         if let Some(entity) = entity {
-            revive(conn, erasure_key, &entity).await?;
+            revive(conn, erasure_key, &[entity]).await?;
         }
         return Ok(());
     }
