@@ -39,7 +39,7 @@ const WATCH_CLIENT: &str = "case when current_setting('client_connection_check_i
 
 /// Allocates the transaction id before reading the time. Once no transaction with a lower id is
 /// running, no row with an earlier time can still be written.
-const TRANSACTION_ID_AND_TIME: &str = "select pg_current_xact_id()::text, \
+const TRANSACTION_ID_AND_TIME: &str = "pg_current_xact_id()::text, \
     (extract(epoch from clock_timestamp()) * 1000)::bigint as now_ms, pg_backend_pid()::bigint as backend";
 
 impl Driver for Postgres {
@@ -104,35 +104,36 @@ impl Driver for Postgres {
         mode: CommitMode,
         statement_timeout: Duration,
     ) -> sqlx::Result<BeginReply> {
-        let begin = if session.is_pooled {
+        let mut statements = Vec::new();
+        let mut columns = TRANSACTION_ID_AND_TIME.to_owned();
+        if session.is_pooled {
             let timeout_ms = i32::try_from(statement_timeout.as_millis()).unwrap_or(i32::MAX);
             let timeout = set_config("statement_timeout", timeout_ms, true);
-            format!(
-                "begin isolation level read committed; {}",
-                settings(session, &[&timeout, WATCH_CLIENT])
-            )
-        } else if let Some(path) = &session.search_path
-            && !session.is_admission
-        {
-            format!("begin; {}", path.own_first_if_hidden())
+            statements.push("begin isolation level read committed".to_owned());
+            statements.push(settings(session, &[&timeout, WATCH_CLIENT]));
         } else {
-            "begin".to_owned()
-        };
-
-        match mode {
-            CommitMode::Atomic | CommitMode::Plain => {
-                let begun =
-                    set_up(db, session, format!("{begin}; {TRANSACTION_ID_AND_TIME}")).await?;
-                let row = begun.last().ok_or(sqlx::Error::RowNotFound)?;
-                Ok(BeginReply {
-                    now_ms: row.try_get("now_ms")?,
-                    backend: row.try_get("backend")?,
-                })
+            statements.push("begin".to_owned());
+            if let Some(path) = &session.search_path
+                && !session.is_admission
+            {
+                let check = path.own_first_if_hidden();
+                columns += &format!(", (select namesake from ({check}) hidden) as namesake");
             }
-            CommitMode::Autocommit => set_up(db, session, begin)
-                .await
-                .map(|_| BeginReply::default()),
         }
+
+        // A read needs a transaction only behind a pooler, and takes no id.
+        if mode == CommitMode::Autocommit {
+            set_up(db, session, statements.join("; ")).await?;
+            return Ok(BeginReply::default());
+        }
+
+        statements.push(format!("select {columns}"));
+        let begun = set_up(db, session, statements.join("; ")).await?;
+        let row = begun.last().ok_or(sqlx::Error::RowNotFound)?;
+        Ok(BeginReply {
+            now_ms: row.try_get("now_ms")?,
+            backend: row.try_get("backend")?,
+        })
     }
 
     async fn commit(

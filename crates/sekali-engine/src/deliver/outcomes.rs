@@ -8,7 +8,6 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use sekali_model::reason::Status;
 use tokio::sync::Semaphore;
 
 use super::Relay;
@@ -45,12 +44,6 @@ impl Default for PendingResults {
             last_write_at: Mutex::default(),
         }
     }
-}
-
-/// Returns whether a result can wait for a shared transaction: the message was accepted, and no
-/// other message can depend on it.
-pub(super) fn can_wait(result: &SettledMessage) -> bool {
-    result.status == Status::Processed && result.order_key.is_none() && result.state.is_none()
 }
 
 impl Relay {

@@ -9,7 +9,6 @@ use sekali_sources::outbox::Answer;
 use tokio::task::JoinSet;
 
 use super::chains::{Chain, ChainState, ChainTails};
-use super::outcomes::can_wait;
 use super::outgoing::send;
 use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::lock_leases;
@@ -66,7 +65,7 @@ impl<'a> InFlightSends<'a> {
     /// them unrecorded.
     pub(super) async fn finish(&mut self) -> Vec<SettledMessage> {
         while let Some(results) = self.wait_for_results().await {
-            if self.tasks.is_empty() && results.iter().all(can_wait) {
+            if self.tasks.is_empty() && results.iter().all(SettledMessage::affects_no_other) {
                 return results;
             }
             self.settle_and_advance(results).await;

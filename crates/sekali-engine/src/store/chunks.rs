@@ -48,6 +48,11 @@ pub(crate) struct ChunkRemainder {
 }
 
 impl ChunkRemainder {
+    /// Returns the chunk's id and the token of its lease, if none of its events is left.
+    pub(super) fn finished_lease(&self) -> Option<(i64, &str)> {
+        (self.events == 0).then_some((self.id, &self.token))
+    }
+
     pub(super) fn new(id: i64, token: &str, seqs: &[i64]) -> Self {
         Self {
             id,

@@ -17,6 +17,10 @@ use crate::store::chunks::ChunkRemainder;
 use crate::store::queue::MESSAGES;
 use crate::store::timeout::WORKER_TIMEOUT;
 
+mod fast_path;
+
+use fast_path::SettleAlone;
+
 /// Maximum time before a waiting message checks its predecessor again.
 const LONGEST_WAIT_MS: i64 = 60_000;
 
@@ -58,6 +62,11 @@ pub(crate) struct SettledMessage {
 }
 
 impl SettledMessage {
+    /// Returns whether the message was accepted, and no other message can depend on it.
+    pub(crate) fn affects_no_other(&self) -> bool {
+        self.status == Status::Processed && self.order_key.is_none() && self.state.is_none()
+    }
+
     /// Returns the value for `next_attempt_at`. A dead letter is never due.
     fn due_at_ms(&self, now_ms: i64) -> Option<i64> {
         if self.status == Status::DeadLetter {
@@ -259,6 +268,13 @@ impl SettleMessages {
     /// transaction then rolls back with [`Error::LostLease`], and is repeated without the texts of
     /// those messages.
     pub(crate) async fn save(mut self, store: &Store) -> Result<bool> {
+        if store.has_native_statements()
+            && let Some(alone) = SettleAlone::of(&self)
+            && let Some(was_held) = store.report_autocommit(alone).await?
+        {
+            return Ok(was_held);
+        }
+
         loop {
             let seq = match store.write(self.clone()).await {
                 Err(Error::LostLease { seq }) => seq,

@@ -117,14 +117,14 @@ fn an_order_with_items_takes_few_statements(kind: Kind) {
 
 fn a_message_takes_few_statements(kind: Kind) {
     let counted = Counted::start(kind, MESSAGE);
-    let settle = (SETTLE, [4, 4, 8]);
     let alone = counted.apply(1);
-    counted.assert_once_each(&alone, &[ADMIT_ALONE, (APPLY, [7, 12, 14]), settle]);
+    let settle_alone = (SETTLE, [1, 4, 8]);
+    counted.assert_once_each(&alone, &[ADMIT_ALONE, (APPLY, [7, 12, 14]), settle_alone]);
 
     // Messages are settled while others are being sent, so that may take several transactions.
     let batch = counted.apply(BATCH_LEN);
     counted.assert_once_each(&batch, &[ADMIT_BATCH, (APPLY, [7, 14, 16])]);
-    counted.assert_within(&batch, settle);
+    counted.assert_within(&batch, (SETTLE, [4, 4, 8]));
 }
 
 fn waiting_events_share_their_statements(kind: Kind) {
@@ -264,12 +264,6 @@ impl Counted {
         work();
         let mut took = self.proxy.named_transactions();
 
-        // The check for a table that hides one of Sekali's travels with `begin`.
-        for transaction in &mut took {
-            transaction
-                .statements
-                .retain(|sql| !sql.contains("namesake"));
-        }
         let caches_may_expire = self.started_at.elapsed() >= CACHED_FOR;
         if caches_may_expire {
             let is_cache_read = |sql: &str| CACHE_READS.iter().any(|piece| sql.contains(piece));
