@@ -224,7 +224,7 @@ impl LocalNode {
     async fn keep_recording(&self, store: &Store) {
         loop {
             tokio::time::sleep(timings::RECORD_HANDLERS.get()).await;
-            let handlers = self.handlers.record(store).await;
+            let handlers = self.handlers.record_if_due(store).await;
             if let Err(error) = handlers.and(self.strays.record(store).await) {
                 tracing::warn!(
                     target: "sekali::node",

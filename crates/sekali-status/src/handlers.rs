@@ -2,11 +2,13 @@
 //!
 //! Each node collects the applications' answers in memory, in a [`HandlerLog`]. Every few seconds
 //! it merges them into one row for each application in `webhook_applications`, so an event costs no
-//! extra write. The price is that a node which is killed loses its last answers. That is acceptable
-//! because no event depends on these rows: `health` reads them to report missing handlers.
+//! extra write. Answers that only repeat earlier ones wait longer. The price is that a node which
+//! is killed loses its last answers. That is acceptable because no event depends on these rows:
+//! `health` reads them to report missing handlers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
@@ -18,11 +20,13 @@ use sekali_sources::app::FORWARD;
 mod memory;
 mod missed;
 mod overview;
+mod repeats;
 mod store;
 
 pub(crate) use memory::ApplicationRecord;
 pub use missed::{MissedPeriod, SettleMissed, missed_periods};
 pub use overview::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
+use repeats::RepeatedAnswers;
 pub use store::DismissHandlers;
 pub(crate) use store::ReadApplicationRecords;
 
@@ -120,6 +124,7 @@ pub struct HandlerLog {
     /// The answers that are being written. They stay here until the write succeeds, because a
     /// shutdown cancels a write in progress, and its own last write must still find them.
     writing: tokio::sync::Mutex<Records>,
+    repeats: Mutex<RepeatedAnswers>,
 }
 
 type Records = BTreeMap<ApplicationId, ApplicationRecord>;
@@ -131,11 +136,24 @@ impl HandlerLog {
             Some(id) => ApplicationId::of_destination(id),
             None => ApplicationId::of_forward(handled.source),
         };
+        let now_ms = Clock::System.now_ms();
         let mut records = self.new_records();
         records
-            .entry(id)
+            .entry(id.clone())
             .or_default()
-            .observe(handled, Clock::System.now_ms());
+            .observe(handled, now_ms);
+        self.repeats().observe(id, handled);
+    }
+
+    /// Writes the answers like [`Self::record`], unless they only repeat what was written a moment
+    /// ago.
+    pub async fn record_if_due(&self, store: &Store) -> Result<()> {
+        let is_due = self.repeats().take_due(Instant::now());
+        if is_due {
+            self.record(store).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes the answers to the database. If that fails or is cancelled, they stay in memory for
@@ -146,6 +164,10 @@ impl HandlerLog {
 
         *writing = std::mem::take(&mut *self.new_records());
         write_and_clear(store, &mut writing).await
+    }
+
+    fn repeats(&self) -> MutexGuard<'_, RepeatedAnswers> {
+        self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn new_records(&self) -> MutexGuard<'_, Records> {
