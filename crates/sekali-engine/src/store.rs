@@ -146,7 +146,7 @@ pub use signatures::{
 };
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle, stall_message};
 pub use stalls::{Stall, read_stalls};
-pub(crate) use summaries::{histories, recent_events};
+pub(crate) use summaries::{histories, recent_events, recent_within};
 pub use summaries::{history, read_event};
 pub(crate) use timeout::WORKER_TIMEOUT;
 pub use variants::VariantRow;

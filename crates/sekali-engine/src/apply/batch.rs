@@ -41,6 +41,7 @@ use sekali_db::Conn;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{ClaimedEvent, EntityKey, StoredAnswer};
 use sekali_order::{ApplyOptions, Comparison, DecisionMode, Disposition, EffectDecision};
+use sekali_sources::Effect;
 use sekali_sources::handler::Event;
 
 use super::decide::decide;
@@ -138,7 +139,7 @@ impl<'e> Batch<'e> {
         options: BatchOptions,
         conn: &mut Conn<'_>,
         events: &'e [EventWithValues<'e>],
-        loader: SnapshotLoader<'e>,
+        mut loader: SnapshotLoader<'e>,
         now_ms: i64,
     ) -> Result<Self> {
         let entity_events: Vec<(&EntityKey, &ClaimedEvent)> = events
@@ -164,6 +165,12 @@ impl<'e> Batch<'e> {
             .any(|event| event.matched.source.needs_entity_history());
         if positions_saved {
             record_positions(conn, entity_events.iter().map(position_row)).await?;
+
+            let compared = events
+                .iter()
+                .filter(|event| is_compared_with_recent(event.matched));
+            let keys = compared.filter_map(|event| event.for_order.key().cloned());
+            loader.read_recent_ahead(conn, keys.collect()).await?;
         }
 
         // On SQLite a query needs no round trip, so assuming that rows exist would save nothing.
@@ -353,6 +360,7 @@ impl<'e> Batch<'e> {
         let answers = encode_answers(&self.answers());
         settle(conn, self.unsaved_statuses(), &answers, self.now_ms).await?;
         self.saved_statuses = self.done.len();
+        self.loader.recent_ahead.clear();
         Ok(())
     }
 
@@ -559,6 +567,15 @@ fn note_results(
             RowsChanged::OneCompared { .. } | RowsChanged::Unknown => {}
         }
     }
+}
+
+/// Returns whether an event's decision is nearly certain to ask for its entity's recent events.
+/// Others ask only if they are late or tied.
+fn is_compared_with_recent(matched: &MatchedEvent) -> bool {
+    let mut effects = (0..matched.plans.len()).map(|index| matched.effect(index));
+    let needs_sort_key = effects.any(Effect::is_for_app);
+    let is_replay = matched.event.before_replay.is_some();
+    matched.source.mapping.links_events() && (needs_sort_key || is_replay)
 }
 
 fn position_row<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> PositionRow<'e> {

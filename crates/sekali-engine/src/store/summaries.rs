@@ -1,7 +1,9 @@
 //! Lists the events of one entity, without their bodies.
 
+use std::cmp::Reverse;
+
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::rows::Select;
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Value};
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::order::Position;
@@ -17,8 +19,6 @@ const STEP: &str = "read the events of an entity";
 const COLUMNS: &str = "i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.received_at, \
     i.processing_status, i.bypass_equal, \
     (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets";
-/// An entity's events are found through the position index.
-const TABLES: &str = "webhook_positions p join webhook_inbox i on i.seq = p.seq";
 
 /// Reads an entity's events in arrival order.
 pub async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
@@ -33,7 +33,7 @@ pub(crate) async fn histories(
 ) -> Result<Vec<Vec<EventSummary>>> {
     static HISTORY: Select = Select::new(
         COLUMNS,
-        TABLES,
+        "webhook_positions p join webhook_inbox i on i.seq = p.seq",
         "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3}",
         &[Kind::Key; 4],
     );
@@ -45,22 +45,56 @@ pub(crate) async fn histories(
     Ok(found)
 }
 
-/// Reads an entity's recent events, highest version and latest arrival first.
-///
-/// `bounds` has the highest version and the latest `occurred_at` (in nanoseconds) to include.
+/// The highest version and the latest `occurred_at` (in nanoseconds) to include.
 /// `None` means no bound.
+pub(crate) type RecentBounds = [Option<i64>; 2];
+
+/// Reads the recent events of each entity, highest version and latest arrival first.
 pub(crate) async fn recent_events(
     conn: &mut Conn<'_>,
-    key: &EntityKey,
-    bounds: [Option<i64>; 2],
-) -> Result<Vec<EventSummary>> {
-    let sql = format!(
-        "select {COLUMNS} from {TABLES} where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ? \
-         and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit {RECENT_EVENTS}"
-    );
-    let bounds = bounds.map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
-    let values = [&columns(key)[..], &bounds].concat();
-    conn.query(&sql, &values, decode).await.step(STEP)
+    keys: &[EntityKey],
+    bounds: RecentBounds,
+) -> Result<Vec<Vec<EventSummary>>> {
+    static RECENT: Select = Select::new(
+        COLUMNS,
+        "webhook_positions p cross join webhook_inbox i",
+        "i.seq = p.seq and p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} \
+         and p.source_version <= {4} and coalesce(i.occurred_at, 0) <= {5}",
+        &[Kind::Key, Kind::Key, Kind::Key, Kind::Key, Kind::Int, Kind::Int, Kind::Int],
+    )
+    .reading("p.source_version desc, p.seq desc", 6, "primary");
+
+    let [version, time] = bounds.map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
+    let mut rows = ValueRows::with_capacity(7, keys.len());
+    for key in keys {
+        rows.push_both(
+            columns(key),
+            [version, time, Value::Int(RECENT_EVENTS as i64)],
+        );
+    }
+
+    let mut found = conn.select_each(&RECENT, &rows, decode).await.step(STEP)?;
+    for events in &mut found {
+        events.sort_by_key(|event| Reverse((event.position.version, event.seq)));
+    }
+    Ok(found)
+}
+
+/// Takes the result of [`recent_events`] for some bounds from its result for none.
+/// Returns `None` if that list is full, because the entity may then have more events within them.
+pub(crate) fn recent_within(
+    unbounded: &[EventSummary],
+    bounds: RecentBounds,
+) -> Option<Vec<EventSummary>> {
+    if bounds != [None, None] && unbounded.len() == RECENT_EVENTS {
+        return None;
+    }
+    let [version, time] = bounds.map(|bound| bound.unwrap_or(i64::MAX));
+    let is_within = |event: &&EventSummary| {
+        let position = &event.position;
+        position.version <= Some(version) && position.occurred_at.unwrap_or(0) <= time
+    };
+    Some(unbounded.iter().filter(is_within).cloned().collect())
 }
 
 fn decode(row: &NamedRow<'_>) -> Result<EventSummary, DbError> {

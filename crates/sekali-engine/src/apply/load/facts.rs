@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::iter::zip;
+use std::slice;
 use std::sync::Arc;
 
 use foldhash::HashSet;
@@ -24,8 +25,8 @@ use crate::store::entities::read_entities;
 use crate::store::origins::{find_admissions, was_requeued};
 use crate::store::{
     EventPages, ReadAppliedEffects, find_entities, histories, is_any_waiting, is_other_held,
-    missing_versions, read_attempts_of_each, read_considered_effects, recent_events, undecodable,
-    waiting_since,
+    missing_versions, read_attempts_of_each, read_considered_effects, recent_events, recent_within,
+    undecodable, waiting_since,
 };
 
 /// The missing facts of which a question may need hundreds, by kind.
@@ -92,6 +93,20 @@ impl<'s> SnapshotLoader<'s> {
         locks.add_shared(&self.snapshot);
         self.lock_entries(conn, &locks.rows, &locks.lists).await?;
         Ok(locks.rows)
+    }
+
+    /// Reads the recent events of locked entities with one statement, which saves each decision
+    /// its own. The positions of the batch must be saved already.
+    pub(crate) async fn read_recent_ahead(
+        &mut self,
+        conn: &mut Conn<'_>,
+        mut keys: Vec<EntityKey>,
+    ) -> Result<()> {
+        keys.sort_unstable();
+        keys.dedup();
+        let events = recent_events(conn, &keys, [None, None]).await?;
+        self.recent_ahead.extend(zip(keys, events));
+        Ok(())
     }
 
     /// Returns the state of a shared row, and locks it first if need be.
@@ -181,7 +196,13 @@ impl<'s> SnapshotLoader<'s> {
                     self.snapshot.list_parents = Some(self.list_parents(conn).await?)
                 }
                 MissingFact::Recent(key, bounds) => {
-                    let events = recent_events(conn, &key, bounds).await?;
+                    let ahead = self.recent_ahead.get(&key);
+                    let events = match ahead.and_then(|all| recent_within(all, bounds)) {
+                        Some(events) => events,
+                        None => recent_events(conn, slice::from_ref(&key), bounds)
+                            .await?
+                            .concat(),
+                    };
                     facts.recent.insert((key, bounds), events);
                 }
                 MissingFact::WaitingSince(key, version) => {

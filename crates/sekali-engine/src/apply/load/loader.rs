@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use foldhash::HashMap;
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
-use sekali_order::{GuardedValues, Snapshot, TableOwners};
+use sekali_model::event::EntityKey;
+use sekali_order::{EventSummary, GuardedValues, Snapshot, TableOwners};
 use sekali_sources::Sources;
 
 use super::plans::LookedUp;
@@ -33,6 +34,9 @@ pub struct SnapshotLoader<'s> {
     /// The guarded values that were read for a whole batch, by the event's `seq` and the plan's
     /// index. `None` is an absent row.
     pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Option<GuardedValues>>>,
+    /// The recent events of the entities for which they were read with a whole batch.
+    /// They are out of date once the transaction writes a status.
+    pub(crate) recent_ahead: HashMap<EntityKey, Vec<EventSummary>>,
     /// How often the loader has taken locks.
     /// A rollback to a savepoint releases later locks, so it is safe only if this has not risen.
     pub(crate) lock_count: usize,
@@ -69,6 +73,7 @@ impl<'s> SnapshotLoader<'s> {
             has_claimed: false,
             past: HashMap::default(),
             guarded_ahead: HashMap::default(),
+            recent_ahead: HashMap::default(),
             lock_count: 0,
             is_read_only: false,
         }
