@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::ReadPast;
+use sekali_engine::store::EventPages;
 use sekali_sources::mirror::{Mirror, MirrorKind};
 
 use super::import::MirrorImport;
@@ -84,9 +84,11 @@ impl Transaction for ReadNamedIds {
         let events = events.await.step(Self::STEP)?;
 
         let mut ids = Vec::new();
-        for (seq, _) in Vec::from_iter(events.iter().filter(|(_, name)| kind.takes(name))) {
-            for past in (ReadPast { seqs: vec![*seq] }).run(conn).await?.0 {
-                let body = past.event.body.unwrap_or_default();
+        let of_kind = events.iter().filter(|(_, name)| kind.takes(name));
+        let seqs = Vec::from_iter(of_kind.map(|(seq, _)| *seq));
+        let mut pages = EventPages::new(&seqs);
+        while let Some(page) = pages.next(conn).await? {
+            for body in page.into_iter().filter_map(|event| event.body) {
                 let event = Mirror::parse_object(&String::from_utf8_lossy(&body));
                 let object = (event.as_ref()).and_then(|all| all.pointer(kind.description.at()));
                 let object = object.filter(|object| kind.has(object));

@@ -4,10 +4,11 @@
 //! them out, or an operator dismisses it. Repairing its row changes nothing, and neither does an
 //! event about a later change.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Update, ValueRows};
+use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value, from_row};
 use sekali_engine::store::entities::{OF_ENTITY, columns, key_rows};
 use sekali_model::event::EntityKey;
@@ -264,70 +265,112 @@ impl Transaction for SaveUnhandled {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        const STORED: &str = "select awaited, ignored_seqs, known_seqs, may_be_booked, found_at, dismissed from webhook_unhandled \
-            where source = ? and scope = ? and entity_type = ? and entity_id = ?";
         let now_ms = conn.now_ms().await.step(STEP)?;
+        let entities = Vec::from_iter(self.findings.iter().map(|own| own.entity.clone()));
+        let mut stored = StoredLoss::read(conn, &entities).await?;
 
+        // An entity may have several findings. Each is merged with the result of the one before.
         let mut has_new_problem = false;
+        let mut changed = BTreeMap::new();
         for finding in &self.findings {
-            let key = columns(&finding.entity);
-            let stored = conn.query_one(STORED, &key, |row| {
-                let lost = LostEvents::from_row(row)?;
-                Ok((
-                    lost,
-                    row.get::<i64>("found_at")?,
-                    row.get::<i64>("dismissed")? != OPEN,
-                ))
-            });
-
-            let stored = stored.await.step(STEP)?;
-            let mut lost = finding.lost.clone();
-            if self.keeps_earlier
-                && let Some((earlier, _, is_dismissed)) = &stored
-            {
-                lost.keep_left_to_operator(earlier, *is_dismissed);
-            }
-
-            let found_at = match stored {
+            let earlier = stored.get(&finding.entity);
+            let found_at = match earlier {
                 // A dismissal holds for what was lost at that time.
-                Some((lost, _, true)) if lost.cover(&finding.lost) => continue,
+                Some(old) if old.is_dismissed && old.lost.cover(&finding.lost) => continue,
                 // The log has explained something else than this problem.
-                Some((lost, _, false)) if finding.is_explained && !finding.lost.cover(&lost) => {
+                Some(old)
+                    if !old.is_dismissed
+                        && finding.is_explained
+                        && !finding.lost.cover(&old.lost) =>
+                {
                     continue;
                 }
-                Some((lost, found_at, false)) if lost.cover(&finding.lost) => found_at,
+                Some(old) if old.lost.cover(&finding.lost) => old.found_at,
                 Some(_) | None => {
                     has_new_problem |= !finding.is_explained;
                     now_ms + self.grace_ms
                 }
             };
 
+            let mut lost = finding.lost.clone();
+            if self.keeps_earlier
+                && let Some(old) = earlier
+            {
+                lost.keep_left_to_operator(&old.lost, old.is_dismissed);
+            }
+            let texts = [json!(lost.awaited), json!(lost.ignored), json!(lost.known)];
+            changed.insert(
+                &finding.entity,
+                (finding, texts.map(|json| json.to_string())),
+            );
+            let is_dismissed = finding.is_explained;
+            stored.insert(
+                &finding.entity,
+                StoredLoss {
+                    lost,
+                    found_at,
+                    is_dismissed,
+                },
+            );
+        }
+
+        let mut rows = ValueRows::with_capacity(11, changed.len());
+        for (entity, (finding, [awaited, ignored, known])) in &changed {
+            let loss = &stored[entity];
             let state = if finding.is_explained {
                 EXPLAINED_BY_LOG
             } else {
                 OPEN
             };
-            let [awaited, ignored, known] =
-                [json!(lost.awaited), json!(lost.ignored), json!(lost.known)]
-                    .map(|json| json.to_string());
-            let mut rows = ValueRows::with_capacity(11, 1);
             rows.push_both(
-                key,
+                columns(entity),
                 [
                     finding.after_seq.into(),
-                    Value::Text(&awaited),
-                    Value::Text(&ignored),
-                    Value::Text(&known),
-                    i64::from(lost.may_be_booked).into(),
-                    found_at.into(),
+                    Value::Text(awaited),
+                    Value::Text(ignored),
+                    Value::Text(known),
+                    i64::from(loss.lost.may_be_booked).into(),
+                    loss.found_at.into(),
                     state.into(),
                 ],
             );
-            conn.change(BulkWrite::insert(&SAVE, rows))
-                .await
-                .step(STEP)?;
         }
+        conn.change(BulkWrite::insert(&SAVE, rows))
+            .await
+            .step(STEP)?;
         Ok(has_new_problem)
+    }
+}
+
+/// What is recorded about the lost events of an entity.
+struct StoredLoss {
+    lost: LostEvents,
+    found_at: i64,
+    is_dismissed: bool,
+}
+
+impl StoredLoss {
+    /// Reads the records of those entities that have one.
+    async fn read<'k>(
+        conn: &mut Conn<'_>,
+        entities: &'k [EntityKey],
+    ) -> Result<BTreeMap<&'k EntityKey, Self>> {
+        static STORED: Select = Select::new(
+            "awaited, ignored_seqs, known_seqs, may_be_booked, found_at, dismissed",
+            "webhook_unhandled",
+            OF_ENTITY,
+            &[Kind::Key; 4],
+        );
+        let keys = key_rows(entities);
+        let stored = conn.select_all(&STORED, &keys, |index, row| {
+            let loss = Self {
+                lost: LostEvents::from_row(row)?,
+                found_at: row.get("found_at")?,
+                is_dismissed: row.get::<i64>("dismissed")? != OPEN,
+            };
+            Ok((&entities[index], loss))
+        });
+        Ok(stored.await.step(STEP)?.into_iter().collect())
     }
 }
 

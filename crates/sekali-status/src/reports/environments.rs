@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::store::find_event;
+use sekali_engine::store::EventPages;
 use sekali_model::reason::Status;
 use sekali_sources::Source;
 use sekali_verify::Environment;
@@ -67,11 +67,12 @@ impl Transaction for ReadEnvironmentMarks {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Environment>> {
         let mut marks = Vec::new();
-        for seq in &self.1 {
+        let mut pages = EventPages::new(&self.1);
+        while let Some(events) = pages.next(conn).await? {
             marks.extend(
-                find_event(conn, *seq)
-                    .await?
-                    .and_then(|event| self.0.environment_of(&event)),
+                events
+                    .iter()
+                    .filter_map(|event| self.0.environment_of(event)),
             );
         }
         Ok(marks)

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::PlannedEvent;
-use sekali_engine::store::read_event;
+use sekali_engine::store::EventPages;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_sources::{Effect, RowEffect, Source, Sources};
 
@@ -171,39 +171,46 @@ impl Transaction for ReadTallies {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let mut tallies = Self::Output::new();
-        for seq in &self.seqs {
-            // The event or its payload may have been pruned.
-            let event = match read_event(conn, *seq).await {
-                Err(Error::NotFound { .. }) => continue,
-                event => event?,
-            };
-            let Some(event) = PlannedEvent::of(&self.sources, event) else {
-                continue;
-            };
-
-            for (index, plan) in event.plans() {
-                let (effect, rows, is_cut_short) = if let Some(row) = plan.row() {
-                    (&row.effect, std::slice::from_ref(&row.cells), false)
-                } else if let Some(list) = plan.list() {
-                    (list.effect.row(), &list.rows[..], list.is_cut_short)
-                } else {
-                    continue;
-                };
-
-                let tally = tallies.entry(index).or_default();
-                let mut is_counted = is_cut_short;
-                for cells in rows {
-                    if let Some(has_values) = has_values(conn, effect, cells).await? {
-                        tally.fill(has_values);
-                        is_counted = true;
-                    }
+        let mut pages = EventPages::new(&self.seqs);
+        while let Some(events) = pages.next(conn).await? {
+            for event in events {
+                // The event's payload may have been pruned.
+                if let Some(event) = PlannedEvent::of(&self.sources, event) {
+                    tally_event(conn, &event, &mut tallies).await?;
                 }
-                tally.events += usize::from(is_counted);
-                tally.cut_short += usize::from(is_cut_short);
             }
         }
         Ok(tallies)
     }
+}
+
+/// Adds the rows that an event writes to the tallies of their effects.
+async fn tally_event(
+    conn: &mut Conn<'_>,
+    event: &PlannedEvent,
+    tallies: &mut BTreeMap<usize, NullTally>,
+) -> Result<()> {
+    for (index, plan) in event.plans() {
+        let (effect, rows, is_cut_short) = if let Some(row) = plan.row() {
+            (&row.effect, std::slice::from_ref(&row.cells), false)
+        } else if let Some(list) = plan.list() {
+            (list.effect.row(), &list.rows[..], list.is_cut_short)
+        } else {
+            continue;
+        };
+
+        let tally = tallies.entry(index).or_default();
+        let mut is_counted = is_cut_short;
+        for cells in rows {
+            if let Some(has_values) = has_values(conn, effect, cells).await? {
+                tally.fill(has_values);
+                is_counted = true;
+            }
+        }
+        tally.events += usize::from(is_counted);
+        tally.cut_short += usize::from(is_cut_short);
+    }
+    Ok(())
 }
 
 /// Returns which columns would get a value, or `None` if the values do not match the table's column

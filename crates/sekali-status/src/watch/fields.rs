@@ -8,9 +8,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::store::find_event;
+use sekali_engine::store::EventPages;
+use sekali_model::event::ClaimedEvent;
 use sekali_model::headers;
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_sources::{Effect, Source, Sources, ValueDefinition};
@@ -188,12 +190,27 @@ async fn list_samples(
     Ok(samples)
 }
 
-/// Reads events of one type, one body at a time, until they reach `max_bytes`.
+/// Reads events of one type until they reach `max_bytes`.
 struct ObserveEvents {
     source: Arc<Source>,
     seqs: Vec<i64>,
     fields: FieldStates,
     max_bytes: usize,
+}
+
+impl ObserveEvents {
+    fn observe(&self, fields: &mut FieldStates, event: &ClaimedEvent, body: &Bytes) {
+        let headers = headers::read(&event.headers);
+        self.source.mapping.look(&headers, body, |lookup| {
+            for (field, column) in mapped(&self.source, &event.event_type) {
+                fields.entry(field).or_insert(FieldState::NEW).observe(
+                    column.is_present(event, &lookup),
+                    column.shape(event, &lookup),
+                    event.received_at,
+                );
+            }
+        });
+    }
 }
 
 impl Transaction for ObserveEvents {
@@ -203,34 +220,19 @@ impl Transaction for ObserveEvents {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let (mut fields, mut bytes) = (self.fields.clone(), 0);
-        for seq in &self.seqs {
-            if bytes >= self.max_bytes {
-                break;
+        let most = self.max_bytes.div_ceil(MIN_EVENT_BYTES);
+        let mut pages = EventPages::new(&self.seqs[..most.min(self.seqs.len())]);
+        while let Some(events) = pages.next(conn).await? {
+            for mut event in events {
+                // The body may have been pruned or erased.
+                if let Some(body) = event.body.take() {
+                    self.observe(&mut fields, &event, &body);
+                    bytes += body.len().max(MIN_EVENT_BYTES);
+                }
+                if bytes >= self.max_bytes {
+                    return Ok((fields, bytes));
+                }
             }
-
-            // The event or its body may have been pruned or erased.
-            let found = find_event(conn, *seq)
-                .await?
-                .and_then(|mut event| Some((event.body.take()?, event)));
-            bytes += found
-                .as_ref()
-                .map_or(0, |(body, _)| body.len())
-                .max(MIN_EVENT_BYTES);
-            let Some((body, event)) = found else {
-                continue;
-            };
-
-            self.source
-                .mapping
-                .look(&headers::read(&event.headers), &body, |lookup| {
-                    for (field, column) in mapped(&self.source, &event.event_type) {
-                        fields.entry(field).or_insert(FieldState::NEW).observe(
-                            column.is_present(&event, &lookup),
-                            column.shape(&event, &lookup),
-                            event.received_at,
-                        );
-                    }
-                });
         }
         Ok((fields, bytes))
     }
