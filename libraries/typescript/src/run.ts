@@ -10,7 +10,7 @@ import { type Event, type Head, Reject, readEvent, type Task, Wait } from "./eve
 import { defaultLock, type Plan, planFor, type Registered, sortedIds } from "./plan.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
 import { currentScope, type Notes, Scope } from "./scope.js";
-import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, lockIfUnchanged, lockKeepingToken, openAndAdvance, openReceipt, readLockToken, readReceipt, wasForwarded } from "./store.js";
+import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, lockIfUnchanged, lockKeepingToken, openAtOnce, openReceipt, readLockToken, readReceipt, wasForwarded } from "./store.js";
 
 const MAX_TRIES = 8;
 /**
@@ -67,6 +67,14 @@ class StalePrepare extends Error {
   constructor(readonly handler: string) {
     super(`the result of prepare of ${handler} is stale`);
   }
+}
+
+/** The result of the statement that has written the receipt, and perhaps the first position. */
+interface Opened {
+  isNew: boolean;
+  position: string | undefined;
+  /** Whether that position has moved to this event. */
+  isNewest: boolean;
 }
 
 /** The lock of a handler that also has a `prepare`. */
@@ -207,9 +215,13 @@ export class Run<Tx extends object> {
       this.pending = [];
       isLocking = true;
       // Before any read, since MySQL takes its snapshot at the first one.
-      await this.takeLocks(tx, token);
+      const opened = await this.open(tx, token).catch((error) => {
+        // One busy customer must not pause the destination.
+        this.isOwnFault ||= isContention(error);
+        throw error;
+      });
       isLocking = false;
-      outcome = await this.apply(tx, token);
+      outcome = await this.apply(tx, token, opened);
       if (this.head.action === "rollback") throw new RolledBack();
     };
     for (let tries = 1; ; tries++) {
@@ -226,17 +238,22 @@ export class Run<Tx extends object> {
     }
   }
 
-  private async takeLocks(tx: Transaction<Tx>, token: string): Promise<void> {
+  /**
+   * Takes the locks. On PostgreSQL, the usual event also writes its receipt and its first position,
+   * in one statement with its default lock.
+   */
+  private async open(tx: Transaction<Tx>, token: string): Promise<Opened | undefined> {
+    const { action, first_key, key, order } = this.head;
     // SQLite has one writer, and the receipt is written before any handler reads.
     const byDefault = tx.dialect === "sqlite" ? undefined : defaultLock(this.inside, this.head);
-    for (const id of sortedIds(this.inside, "lock").concat(byDefault ?? []).sort()) {
-      const taken = id === byDefault ? lockKeepingToken(tx, id) : this.takeLock(tx, id, token);
-      await taken.catch((error) => {
-        // One busy customer must not pause the destination.
-        this.isOwnFault ||= isContention(error);
-        throw error;
-      });
-    }
+    const locks = sortedIds(this.inside, "lock").concat(byDefault ?? []).sort();
+    const isUsual = tx.dialect === "postgresql" && action !== "only" && !first_key && !this.inside.some(({ handler }) => handler.by);
+    const lock = isUsual && locks.at(-1) === byDefault ? locks.pop() : undefined;
+
+    for (const id of locks) await (id === byDefault ? lockKeepingToken(tx, id) : this.takeLock(tx, id, token));
+    if (!isUsual) return undefined;
+    const [position] = sortedIds(this.inside, "position");
+    return { position, ...(await openAtOnce(tx, key, token, { lock, position }, order)) };
   }
 
   private async takeLock(tx: Transaction<Tx>, id: string, token: string): Promise<void> {
@@ -247,7 +264,7 @@ export class Run<Tx extends object> {
     if (!isUnchanged) throw new StalePrepare(watched.handler);
   }
 
-  private async apply(tx: Transaction<Tx>, token: string): Promise<Outcome> {
+  private async apply(tx: Transaction<Tx>, token: string, opened: Opened | undefined): Promise<Outcome> {
     const { action, first_key, once_key, latest_only } = this.head;
     const outcome = nothing();
     // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the
@@ -258,14 +275,10 @@ export class Run<Tx extends object> {
       const found = await this.repeat(tx, this.head.key, await claimReceipt(tx, this.head.key, token));
       if (found.missed.length === 0) return found;
     }
-    const positions = sortedIds(this.inside, "position");
-    const late = new Set<string | undefined>();
-    // The usual event saves a round trip.
-    const isUsual = tx.dialect === "postgresql" && !first_key && !this.inside.some(({ handler }) => handler.by);
-    const first = isUsual ? positions.shift() : undefined;
-    const { isNew, isNewest } = first ? await this.openAndAdvance(tx, key, first, token) : { isNew: await openReceipt(tx, key, token), isNewest: true };
+    const isNew = opened?.isNew ?? (await openReceipt(tx, key, token));
     if (!isNew) return this.repeat(tx, key, (await readReceipt(tx, key)) ?? "");
-    if (!isNewest) late.add(first);
+    const positions = sortedIds(this.inside, "position").filter((position) => position !== opened?.position);
+    const late = new Set(opened?.isNewest === false ? [opened.position] : []);
     if (first_key && latest_only && !action && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
     // A forced replay may be the event's first run.
     if (first_key && !latest_only) await openReceipt(tx, first_key, "", "{}");
@@ -286,14 +299,6 @@ export class Run<Tx extends object> {
     if (tx.guard.failure) throw tx.guard.failure;
     await this.close(tx, { key, earlierKey, token }, outcome);
     return outcome;
-  }
-
-  private openAndAdvance(tx: Transaction<Tx>, key: string, position: string, token: string): ReturnType<typeof openAndAdvance> {
-    return openAndAdvance(tx, key, position, token, this.head.order).catch((error) => {
-      // One busy entity must not pause the destination.
-      this.isOwnFault ||= isContention(error);
-      throw error;
-    });
   }
 
   private async advance(tx: Transaction<Tx>, key: string, token: string): Promise<boolean> {

@@ -3,14 +3,16 @@
  * Every decision is made by a write, because a read on MySQL may see an old snapshot.
  */
 
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import type { Dialect, Transaction } from "./database.js";
 import type { Head } from "./event.js";
 
 export type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
 
-const INTO_RECEIPTS = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
+const RECEIPT_COLUMNS = "(id, token, created_at, outcome)";
+const INTO_RECEIPTS = `into sekali_receipts ${RECEIPT_COLUMNS} values (?, ?, ?, ?)`;
 const INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order)";
+const KEEP_TOKEN = "token = sekali_positions.token";
 
 /** The token of a call that has not run yet. */
 export const PENDING = "pending";
@@ -18,7 +20,7 @@ export const PENDING = "pending";
 const nowSeconds = (): number => Math.floor(Date.now() / 1000);
 
 export function digest(...parts: string[]): string {
-  return createHash("sha256").update(parts.join("\n")).digest("hex");
+  return hash("sha256", parts.join("\n"));
 }
 
 /** Writes JSON in ASCII, so that the column's character set does not matter. */
@@ -69,16 +71,30 @@ export async function openReceipt(tx: Tx, id: string, token: string, outcome = "
   return (await tx.execute(sql, [id, token, nowSeconds(), outcome])) === 1;
 }
 
-const OPEN_AND_ADVANCE = `with receipt as (insert ${INTO_RECEIPTS} on conflict do nothing returning 1),
-  moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt ${OR_MOVE.postgresql} returning 1)
+/** What the usual event writes together with its receipt. Both are ids. */
+interface Opening {
+  /** The default lock. */
+  lock: string | undefined;
+  position: string | undefined;
+}
+
+/** Each part selects from the one before it, so they run in this order. */
+function openingSql({ lock, position }: Opening): string {
+  const locked = lock ? `${insertOrUpdateLock("postgresql")} ${KEEP_TOKEN} returning 1` : "select";
+  const moved = position ? `${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt ${OR_MOVE.postgresql} returning 1` : "select from receipt";
+  return `with locked as (${locked}),
+  receipt as (insert into sekali_receipts ${RECEIPT_COLUMNS} select ?, ?, ?, '' from locked on conflict do nothing returning 1),
+  moved as (${moved})
   select true as written from receipt union all select true from moved`;
+}
 
 /**
- * Does the work of `openReceipt` and `advance` in one statement, on PostgreSQL.
+ * Does the work of `lockKeepingToken`, `openReceipt` and `advance` in one statement, on PostgreSQL.
  * A known key moves no position.
  */
-export async function openAndAdvance(tx: Tx, key: string, id: string, token: string, order: Head["order"]): Promise<{ isNew: boolean; isNewest: boolean }> {
-  const written = await tx.query(OPEN_AND_ADVANCE, [key, token, nowSeconds(), "", id, token, order.entity, order.position, order.time]);
+export async function openAtOnce(tx: Tx, key: string, token: string, { lock, position }: Opening, order: Head["order"]): Promise<{ isNew: boolean; isNewest: boolean }> {
+  const values = [...(lock ? [lock, ""] : []), key, token, nowSeconds(), ...(position ? [position, token, order.entity, order.position, order.time] : [])];
+  const written = await tx.query(openingSql({ lock, position }), values);
   return { isNew: written.length > 0, isNewest: written.length > 1 };
 }
 
@@ -119,18 +135,18 @@ export async function wasForwarded(tx: Tx, table: string, onceKey: string): Prom
  * The row changes, so a waiter with an older snapshot has to start again.
  */
 export async function lock(tx: Tx, id: string, token: string): Promise<void> {
-  await tx.execute(`${insertOrUpdateLock(tx)} token = ?`, [id, token, token]);
+  await tx.execute(`${insertOrUpdateLock(tx.dialect)} token = ?`, [id, token, token]);
 }
 
 /**
  * Takes a lock as `lock` does, but makes no `prepare` run again. A new row gets an empty token.
  */
 export async function lockKeepingToken(tx: Tx, id: string): Promise<void> {
-  await tx.execute(`${insertOrUpdateLock(tx)} token = sekali_positions.token`, [id, ""]);
+  await tx.execute(`${insertOrUpdateLock(tx.dialect)} ${KEEP_TOKEN}`, [id, ""]);
 }
 
-function insertOrUpdateLock(tx: Tx): string {
-  const orUpdate = tx.dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
+function insertOrUpdateLock(dialect: Dialect): string {
+  const orUpdate = dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
   return `${INSERT_POSITION} values (?, ?, '', '', '') ${orUpdate}`;
 }
 

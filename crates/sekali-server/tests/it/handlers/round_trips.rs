@@ -120,6 +120,12 @@ fn python_takes_five_on_postgres() {
 }
 
 #[test]
+#[ignore = "needs Node and PostgreSQL"]
+fn typescript_takes_four_on_postgres() {
+    takes(4, Language::Node, Kind::Postgres);
+}
+
+#[test]
 #[ignore = "needs PHP and MariaDB"]
 fn php_takes_seven_on_mariadb() {
     takes(7, Language::Php, Kind::MARIADB);
