@@ -263,20 +263,24 @@ fn without_escapes(text: &str) -> Option<String> {
 }
 
 fn from_base64(text: &str) -> Option<String> {
-    let runs = text
-        .split(|character: char| !character.is_ascii_alphanumeric() && !"+/-_".contains(character));
-    let decode = |run: &str| {
-        String::from_utf8(
-            STANDARD_NO_PAD
-                .decode(run.replace('-', "+").replace('_', "/"))
-                .ok()?,
-        )
-        .ok()
-    };
-    let decoded: Vec<String> = runs
-        .filter(|run| run.len() >= 12)
-        .filter_map(decode)
-        .collect();
+    let is_base64 =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'-' | b'_');
+    let runs = text.as_bytes().split(|byte| !is_base64(*byte));
+
+    // Most runs are ids and names, so the buffers are reused.
+    let (mut standard, mut bytes, mut decoded) = (Vec::new(), Vec::new(), Vec::new());
+    for run in runs.filter(|run| run.len() >= 12) {
+        standard.clear();
+        standard.extend(run.iter().map(|byte| match byte {
+            b'-' => b'+',
+            b'_' => b'/',
+            other => *other,
+        }));
+        bytes.clear();
+        if STANDARD_NO_PAD.decode_vec(&standard, &mut bytes).is_ok() {
+            decoded.extend(str::from_utf8(&bytes).map(str::to_owned));
+        }
+    }
     (!decoded.is_empty()).then(|| decoded.join("\n"))
 }
 
