@@ -1,6 +1,7 @@
 //! The server under light, heavy and mixed load.
 
 mod bursts;
+mod commands;
 mod counts;
 mod idle;
 mod mixed;

@@ -468,3 +468,22 @@ fn no_repair_of_events_takes_a_row_back_or_is_needed_for_one() {
         "sekali import stripe --yes",
     );
 }
+
+#[test]
+fn events_that_only_the_mirror_takes_leave_a_rebuild_complete() {
+    let store = TestStore::sqlite();
+    store.run("create table names (id text primary key, name text)");
+    let names = "mirror = ['customer']\n[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated']\n\
+        table = 'names'\nkey.id = '/data/object/id'\ncolumns.name = '/data/object/name'";
+    let shop = Mirrored::filled(&store, Api::start(Provider::Stripe), names);
+    shop.api.account().add_many("customer", "cus", 1);
+    for (seconds, event_type) in [(2, "customer.created"), (4, "customer.updated")] {
+        let fields = json!({ "name": event_type });
+        let event = shop.api.account().change(event_type, "cus_1", fields);
+        shop.deliver(&event.moved(seconds));
+    }
+
+    store.run("update names set name = 'wrong'");
+    shop.succeeds("rebuild names --yes");
+    assert_eq!(store.query("select name from names"), "customer.updated");
+}
