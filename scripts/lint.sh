@@ -7,7 +7,7 @@ source scripts/install.sh
 source scripts/releases.sh
 
 # Files or folders that are linted and type-checked.
-typed=(bench/support/{customers,import_objects,mirror}.py bench/peers/{express-{orders,queue,handlers}.mjs,sync-engine.mjs,common.d.mts,empty?handler.*} examples/{switch,handlers,research-sync/mirror} packaging scripts/{record-release,event-types,site} crates/sekali-console/src/pages/script)
+typed=(bench/support/{customers,databases,import_objects,meter,mirror,operations,shop}.py bench/peers/{express-{orders,queue,handlers}.mjs,sync-engine.mjs,common.d.mts,empty?handler.*} examples/{switch,handlers,research-sync/mirror} packaging scripts/{record-release,event-types,site} crates/sekali-console/src/pages/script)
 typed+=(libraries/{python/sekali_app,typescript/src,php/{src,laravel,bin,autoload.php}})
 # Files or folders that are only linted.
 tests=(crates/sekali-server/tests/it/{console/browser_{demo,support}.py,storm,handlers/one_handler,switch/business} libraries/{conformance,python/tests,typescript/tests,php/tests})
