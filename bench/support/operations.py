@@ -59,7 +59,8 @@ def configure(database: Database, name: str, sources: str) -> None:
     os.environ["DATABASE_URL"] = database.url()
     listen = {name: f"127.0.0.1:{os.environ[name]}" for name in ("PORT", "INTERNAL_PORT", "CONSOLE_PORT")}
     Path("sekali.toml").write_text(
-        f'store.url = "env:DATABASE_URL"\nadmin.listen = "{listen["CONSOLE_PORT"]}"\n'
+        'store = { url = "env:DATABASE_URL", compression = "zstd" }\n'
+        f'admin.listen = "{listen["CONSOLE_PORT"]}"\n'
         f'server = {{ listen = "{listen["PORT"]}", internal_listen = "{listen["INTERNAL_PORT"]}" }}\n'
         + sources.replace("env:API_URL", os.environ["API_URL"])
     )
@@ -164,7 +165,7 @@ def upgrade(meter: Meter, name: str) -> None:
         columns = ", ".join(database.columns(f"webhook_{table}")).replace(", lease_token", "")
         database.sql(f"delete from webhook_{table}")
         database.copy_from(filled, f"webhook_{table}", columns)
-    database.sql("delete from webhook_nodes")
+    database.sql("delete from webhook_nodes; delete from webhook_parcels; delete from webhook_outbox_parcels")
     database.analyze()
     meter.command("migrate", "`migrate` from the last release")
     database.name = filled

@@ -43,7 +43,7 @@ def template(dice: random.Random, event_type: str, object_id: str, status: str) 
 
 
 class Shop(Account):
-    """Also lists the first events in its log, answers for one customer, and runs the application's handlers."""
+    """Also lists the first events in its log, answers for single objects, and runs the application's handlers."""
 
     logged = 0
     templates = tuple(template(random.Random(seed), *step) for seed in range(50) for step in STORY)
@@ -75,7 +75,9 @@ class Shop(Account):
         elif "customer" in query:
             one = OBJECTS["subscriptions"].replace("#", query["customer"][0][4:])
             self.answer(f'{{"data": [{one if url.path == "/v1/subscriptions" else ""}], "has_more": false}}')
-        elif url.path.startswith(("/v1/customers/", "/v1/subscriptions/")):
+        elif url.path.startswith("/v1/invoices/"):
+            self.answer(json.dumps({"id": url.path.rpartition("/")[2], "object": "invoice", "livemode": True}))
+        elif url.path.startswith("/v1/customers/"):
             Stripe.do_GET(self)
         else:
             super().do_GET()
