@@ -3,6 +3,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub mod encoding;
+pub mod matching;
 pub mod spelling;
 pub mod unsafe_text;
 

@@ -35,7 +35,7 @@ pub use linked::linked_events;
 pub use mirror::find_in_mirror;
 pub use plan::{ErasurePlan, ErasureSelection, EventToErase, FindEntities, plan};
 pub use search::{FoundEntity, TextMatches, search};
-pub use sekali_status::matching::{MatchMode, SearchHits};
+pub use sekali_model::text::matching::{MatchMode, SearchHits};
 
 use entity_events::{IndexedEvents, WithOtherEvents};
 use kept::{DeleteKept, find_kept};

@@ -20,7 +20,7 @@
 //! health
 //! customers handlers idle incidents
 //! display nodes watch
-//! findings matching ordered_names outages reports
+//! findings ordered_names outages reports
 //! json_column
 //! ```
 
@@ -32,7 +32,6 @@ pub mod health;
 pub mod idle;
 pub mod incidents;
 mod json_column;
-pub mod matching;
 pub mod nodes;
 pub mod ordered_names;
 pub mod outages;

@@ -198,7 +198,7 @@ fn is_joiner(character: char) -> bool {
 /// Returns the readings of some content: as it is, and with JSON escapes, percent-encoding and
 /// base64 decoded.
 pub fn readings(content: &[u8]) -> Vec<String> {
-    let mut readings = vec![String::from_utf8_lossy(content).into_owned()];
+    let mut readings = vec![String::from_utf8_lossy_owned(content.to_vec())];
     // A form may have JSON in a field, JSON may have base64 of more JSON, and that may have a URL.
     for decode in [
         from_form,
@@ -243,7 +243,11 @@ fn without_percents(text: &str) -> Option<String> {
 /// in a JSON string.
 fn without_escapes(text: &str) -> Option<String> {
     let (first, escaped) = text.split_once('\\')?;
-    let mut units: Vec<u16> = first.encode_utf16().collect();
+    let mut decoded = String::with_capacity(text.len());
+    decoded.push_str(first);
+
+    // Two escapes in a row may be the halves of one character.
+    let mut units = Vec::new();
     for part in escaped.split('\\') {
         let code = part
             .strip_prefix('u')
@@ -257,9 +261,13 @@ fn without_escapes(text: &str) -> Option<String> {
         } else {
             part
         };
-        units.extend(rest.encode_utf16());
+        if !rest.is_empty() {
+            decoded += &String::from_utf16_lossy(&units);
+            decoded += rest;
+            units.clear();
+        }
     }
-    Some(String::from_utf16_lossy(&units))
+    Some(decoded + &String::from_utf16_lossy(&units))
 }
 
 fn from_base64(text: &str) -> Option<String> {
@@ -267,21 +275,35 @@ fn from_base64(text: &str) -> Option<String> {
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'-' | b'_');
     let runs = text.as_bytes().split(|byte| !is_base64(*byte));
 
-    // Most runs are ids and names, so the buffers are reused.
-    let (mut standard, mut bytes, mut decoded) = (Vec::new(), Vec::new(), Vec::new());
-    for run in runs.filter(|run| run.len() >= 12) {
-        standard.clear();
-        standard.extend(run.iter().map(|byte| match byte {
-            b'-' => b'+',
-            b'_' => b'/',
-            other => *other,
-        }));
-        bytes.clear();
-        if STANDARD_NO_PAD.decode_vec(&standard, &mut bytes).is_ok() {
-            decoded.extend(str::from_utf8(&bytes).map(str::to_owned));
-        }
-    }
+    let decode = |run: &[u8]| {
+        let standard = Vec::from_iter(run.iter().map(standard_base64));
+        String::from_utf8(STANDARD_NO_PAD.decode(standard).ok()?).ok()
+    };
+    let decoded = Vec::from_iter(runs.filter(|run| starts_as_text(run)).filter_map(decode));
     (!decoded.is_empty()).then(|| decoded.join("\n"))
+}
+
+/// Returns whether a run has twelve characters of base64, which decode to the beginning of a text.
+/// That rules out most ids and names, without an allocation.
+fn starts_as_text(run: &[u8]) -> bool {
+    let Some(start) = run.first_chunk::<12>() else {
+        return false;
+    };
+    let mut bytes = [0; 9];
+    let start = start.each_ref().map(standard_base64);
+    STANDARD_NO_PAD.decode_slice(start, &mut bytes).is_ok()
+        && str::from_utf8(&bytes)
+            .err()
+            .is_none_or(|error| error.error_len().is_none())
+}
+
+/// Replaces the characters of base64 for URLs.
+fn standard_base64(byte: &u8) -> u8 {
+    match byte {
+        b'-' => b'+',
+        b'_' => b'/',
+        other => *other,
+    }
 }
 
 #[cfg(test)]

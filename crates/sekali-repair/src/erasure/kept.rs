@@ -10,8 +10,8 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::admit::identify::ClaimedSubject;
 use sekali_model::erased::parts;
 use sekali_model::event::EntityKey;
+use sekali_model::text::matching::{SearchHits, is_whole, readings};
 use sekali_sources::Sources;
-use sekali_status::matching::{SearchHits, is_whole, readings};
 use sekali_status::reports::FindRejected;
 
 use super::plan::ErasureSelection;

@@ -13,9 +13,9 @@ use sekali_db::{Conn, Store, Transaction, Value, from_row};
 use sekali_engine::store::mirror::positions::{self, ObjectKey};
 use sekali_engine::store::mirror::{FindTables, FoundTables, RowFilter};
 use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_model::text::matching::SearchHits;
 use sekali_sources::Sources;
 use sekali_sources::mirror::{Mirror, MirrorKind};
-use sekali_status::matching::SearchHits;
 
 use super::SCAN_TIMEOUT;
 use crate::corrections::overwrite_deleted;

@@ -8,8 +8,8 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_model::text::matching::SearchHits;
 use sekali_sources::{Sources, hide_body_secret};
-use sekali_status::matching::SearchHits;
 
 use super::SCAN_TIMEOUT;
 use super::kept::ReadKept;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use aho_corasick::{AhoCorasick, MatchKind};
 use sekali_db::error::{Error, Result};
 use sekali_model::erased::{MIN_NAME_LEN, is_word};
-use sekali_status::matching::is_whole;
+use sekali_model::text::matching::is_whole;
 
 /// The fewest digits of a distinctive id. A shorter number may as well be an amount.
 const MIN_NUMBER_LEN: usize = 9;

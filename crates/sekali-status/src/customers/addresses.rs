@@ -12,8 +12,8 @@ use sekali_db::{Conn, Kind, Store, Transaction};
 use sekali_engine::store::row_keys::hash;
 
 use super::bodies::read_each_body;
-use crate::matching::addresses_in;
 use crate::watch::cursor::{WatchBatch, Watcher, follow, read_cursor};
+use sekali_model::text::matching::addresses_in;
 
 const STEP: &str = "index email addresses";
 const CURSOR: &str = "webhook_addresses";

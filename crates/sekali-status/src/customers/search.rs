@@ -12,8 +12,8 @@ use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents, 
 use super::index::{NewestEvents, WithId};
 use super::mirrored::FindMirrored;
 use super::{CustomerReader, Timeline};
-use crate::matching::addresses_in;
 use crate::reports::{EventRow, ReadEvents};
+use sekali_model::text::matching::addresses_in;
 
 /// The most customers that a search returns, and the most events that it shows of each.
 const MAX_MATCHES: usize = 10;

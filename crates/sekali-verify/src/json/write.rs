@@ -1,5 +1,6 @@
 //! Serializes a value as compact JSON, preserving number spellings and member order.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use super::{Json, Text};
@@ -36,7 +37,8 @@ impl fmt::Display for Json<'_> {
 /// Writes a string. UTF-8 cannot encode lone surrogates, so they become replacement characters.
 fn write_text(f: &mut fmt::Formatter<'_>, text: &Text<'_>) -> fmt::Result {
     f.write_str("\"")?;
-    let text = String::from_utf8_lossy(text.as_bytes());
+    let lossy = || String::from_utf8_lossy(text.as_bytes());
+    let text = text.as_str().map_or_else(lossy, Cow::Borrowed);
     let needs_escape = |byte: u8| matches!(byte, b'"' | b'\\' | ..0x20);
 
     // The text between two escapes is written in one piece.
