@@ -41,7 +41,6 @@ use sekali_db::Conn;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{ClaimedEvent, EntityKey, StoredAnswer};
 use sekali_order::{ApplyOptions, Comparison, DecisionMode, Disposition, EffectDecision};
-use sekali_sources::Effect;
 use sekali_sources::handler::Event;
 
 use super::decide::decide;
@@ -166,9 +165,7 @@ impl<'e> Batch<'e> {
         if positions_saved {
             record_positions(conn, entity_events.iter().map(position_row)).await?;
 
-            let compared = events
-                .iter()
-                .filter(|event| is_compared_with_recent(event.matched));
+            let compared = events.iter().filter(|event| is_compared_with_recent(event));
             let keys = compared.filter_map(|event| event.for_order.key().cloned());
             loader.read_recent_ahead(conn, keys.collect()).await?;
         }
@@ -571,11 +568,9 @@ fn note_results(
 
 /// Returns whether an event's decision is nearly certain to ask for its entity's recent events.
 /// Others ask only if they are late or tied.
-fn is_compared_with_recent(matched: &MatchedEvent) -> bool {
-    let mut effects = (0..matched.plans.len()).map(|index| matched.effect(index));
-    let needs_sort_key = effects.any(Effect::is_for_app);
-    let is_replay = matched.event.before_replay.is_some();
-    matched.source.mapping.links_events() && (needs_sort_key || is_replay)
+fn is_compared_with_recent(event: &EventWithValues<'_>) -> bool {
+    let is_replay = event.matched.event.before_replay.is_some();
+    event.matched.source.mapping.links_events() && (event.for_order.needs_sort_key || is_replay)
 }
 
 fn position_row<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> PositionRow<'e> {
