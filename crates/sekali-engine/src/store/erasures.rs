@@ -306,7 +306,7 @@ pub async fn copy_entities(
         let state = row.get("state")?;
         // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
         let origins = read_json(row, "origins").map(|json| {
-            EntityOrigins::rename_events(&json, &rename).unwrap_or_else(|| PLACEHOLDER.to_owned())
+            EntityOrigins::rename_events(&json, rename).unwrap_or_else(|| PLACEHOLDER.to_owned())
         });
         let texts = [last_event_id.as_deref().map(rename), state, origins];
         Ok((&to[index], numbers?, texts))

@@ -34,15 +34,17 @@ mod predecessor;
 mod repeats;
 mod rivals;
 mod settle;
+mod settle_alone;
+mod settled_message;
 mod states;
 
 pub(crate) use leased_message::LeasedMessage;
 use predecessor::PREDECESSOR;
 pub(crate) use predecessor::Predecessor;
-pub(crate) use settle::ATTEMPTS;
 pub use settle::wake;
 pub(super) use settle::wake_seqs;
-pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
+pub(crate) use settle::{ATTEMPTS, SettleMessages};
+pub(crate) use settled_message::{NextAttempt, SettledMessage};
 pub(crate) use states::HandledState;
 
 /// Maximum total body size per insert, because MySQL receives a statement as one packet.

@@ -8,7 +8,7 @@
 //! That is why this module and the event filter are in the engine.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
+use sekali_db::{Conn, NamedRow, Store, Transaction, Value, from_row};
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, ReplayStatus, Status};
 use serde::Serialize;
@@ -73,6 +73,28 @@ pub struct ReplayRow {
     pub ended_at: Option<i64>,
     /// What became of its events. Null until the last of them has ended, and then never changed.
     pub outcome: Option<BulkOutcome>,
+}
+
+impl OutcomeCounter {
+    /// Returns what has become of a replay's events so far.
+    pub async fn of_replay(&mut self, store: &Store, replay: &ReplayRow) -> Result<BulkOutcome> {
+        if let Some(stored) = &replay.outcome {
+            return Ok(stored.clone());
+        }
+
+        let action = NotedAction {
+            label: replay.label(),
+            is_of_messages: false,
+            since_ms: replay.started_at,
+            until_ms: replay.ended_at.unwrap_or(replay.due_at),
+            count: replay.replayed,
+        };
+        let mut outcome = self.of_action(store, &action).await?;
+        if replay.status == ReplayStatus::Cancelled {
+            outcome.cancelled += (replay.total - replay.replayed - replay.passed_over).max(0);
+        }
+        Ok(outcome)
+    }
 }
 
 impl ReplayRow {

@@ -7,9 +7,8 @@ use std::collections::VecDeque;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
-use sekali_model::reason::{ReplayStatus, Status};
+use sekali_model::reason::Status;
 
-use super::ReplayRow;
 use super::outcome::{ActionNote, BulkOutcome, NotedAction, PartState, ReadStates, STEP};
 
 /// The most attempts that one statement scans for notes.
@@ -36,26 +35,6 @@ pub struct OutcomeCounter {
 }
 
 impl OutcomeCounter {
-    /// Returns what has become of a replay's events so far.
-    pub async fn of_replay(&mut self, store: &Store, replay: &ReplayRow) -> Result<BulkOutcome> {
-        if let Some(stored) = &replay.outcome {
-            return Ok(stored.clone());
-        }
-
-        let action = NotedAction {
-            label: replay.label(),
-            is_of_messages: false,
-            since_ms: replay.started_at,
-            until_ms: replay.ended_at.unwrap_or(replay.due_at),
-            count: replay.replayed,
-        };
-        let mut outcome = self.of_action(store, &action).await?;
-        if replay.status == ReplayStatus::Cancelled {
-            outcome.cancelled += (replay.total - replay.replayed - replay.passed_over).max(0);
-        }
-        Ok(outcome)
-    }
-
     /// Returns what has become of an action's events or messages so far.
     /// Each call must be about the same action.
     pub async fn of_action(&mut self, store: &Store, action: &NotedAction) -> Result<BulkOutcome> {

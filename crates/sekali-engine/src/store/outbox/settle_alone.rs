@@ -11,7 +11,8 @@ use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::clock::millis;
 use sekali_model::reason::Reason;
 
-use super::{SettleMessages, SettledMessage};
+use super::settled_message::SettledMessage;
+use crate::store::chunks::ChunkRemainder;
 use crate::store::timeout::WORKER_TIMEOUT;
 
 /// Saves the message's state, adds its attempt, and deletes its chunk.
@@ -57,8 +58,8 @@ pub(super) struct SettleAlone {
 
 impl SettleAlone {
     /// Returns `None` if the results need a transaction.
-    pub(super) fn of(results: &SettleMessages) -> Option<Self> {
-        let ([message], [remainder]) = (&results.settled[..], &results.remainders[..]) else {
+    pub(super) fn of(settled: &[SettledMessage], remainders: &[ChunkRemainder]) -> Option<Self> {
+        let ([message], [remainder]) = (settled, remainders) else {
             return None;
         };
         let (chunk, token) = remainder.finished_lease()?;
@@ -75,7 +76,7 @@ impl SettleAlone {
 impl Transaction for SettleAlone {
     /// Whether the chunk's lease was still held, or `None` if nothing was written.
     type Output = Option<bool>;
-    const STEP: &'static str = SettleMessages::STEP;
+    const STEP: &'static str = "settle messages";
 
     fn within(&self) -> Duration {
         WORKER_TIMEOUT
