@@ -61,9 +61,10 @@ impl Transaction for ReadFieldProgress {
     const STEP: &'static str = "look for events whose fields are unchecked";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<FieldProgress> {
-        const PROGRESS: &str = "select (select last_id from webhook_cursors where name = ?) as cursor_seq, i.last_seq, \
-            f.source, f.event_type, f.states, f.shapes \
-            from (select max(seq) as last_seq from webhook_inbox) i left join webhook_fields f on f.vanished > 0 or f.reshaped > 0";
+        // If `max` were part of the join, PostgreSQL could read the whole index for it.
+        const PROGRESS: &str = "select (select last_id from webhook_cursors where name = ?) as cursor_seq, \
+            (select max(seq) from webhook_inbox) as last_seq, f.source, f.event_type, f.states, f.shapes \
+            from (select 1 as one) o left join webhook_fields f on f.vanished > 0 or f.reshaped > 0";
         let mut progress = FieldProgress::default();
         conn.query(PROGRESS, &[CURSOR.into()], |row| {
             progress.cursor = row.get::<Option<i64>>("cursor_seq")?.unwrap_or(0);
