@@ -11,6 +11,7 @@
 //! 4. Run `SEKALI_WRITE_DOCS=1 cargo test --tests reference::`, which writes the page of commands.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -316,9 +317,14 @@ fn execute(command: Command) -> anyhow::Result<u8> {
         .enable_all()
         .build()
         .context("could not start")?;
+    // A server's cancelled tasks hold the store, and SQLite removes its log only once they are
+    // dropped. But a task that is blocked on a hung disk or reader must not keep the process alive.
+    let patience = match command {
+        Command::Serve { .. } => Duration::from_secs(2),
+        _ => Duration::ZERO,
+    };
     let result = runtime.block_on(dispatch(command));
-    // Do not wait for tasks that are blocked on a hung disk or reader.
-    runtime.shutdown_background();
+    runtime.shutdown_timeout(patience);
     result
 }
 
