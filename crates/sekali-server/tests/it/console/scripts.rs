@@ -26,7 +26,8 @@ fn a_request_repeated_with_its_key_has_no_second_effect() {
         let headers = [("Authorization", &*authorization), ("Idempotency-Key", key)];
         console.ask(&format!("POST /api/v1{path}"), &headers, &body.to_string())
     };
-    let replay = json!({ "which": { "source": "orders" }, "why": "a new column" });
+    // These replays must leave the dead letter to the redrive below.
+    let replay = json!({ "which": { "source": "orders", "entity": "o-1" }, "why": "a new column" });
     let first = post("/replays", "k-1", &replay);
     assert_eq!(first.status, 200, "{first:?}");
     assert_eq!(post("/replays", "k-1", &replay).json(), first.json());
