@@ -78,7 +78,8 @@ pub(crate) fn things_in(table: &str) -> Vec<String> {
 ///
 /// Example: `polar_products`, `app_polarproduct` and `products_polar` all hold a `product`.
 pub(crate) fn things_of(provider: &str, table: &str) -> Vec<String> {
-    let is_provider = |part: &str| normalize(part) == normalize(provider);
+    let provider = normalize(provider);
+    let is_provider = |part: &str| normalize(part) == provider;
     let without_provider = |name: String| {
         let splits = name.char_indices().map(|(at, _)| name.split_at(at));
         let rest = splits.skip(1).find_map(|(head, tail)| {
