@@ -45,7 +45,7 @@ pub(super) struct ConsoleState {
     pub(super) failed_logins: Semaphore,
     /// The idempotency keys of multi-transaction requests that are running.
     pub(super) in_flight: Mutex<HashSet<String>>,
-    /// What pages have counted of retries and replays so far, so that a refresh need not start over.
+    /// What pages have counted of retries and replays, so that a refresh need not start over.
     counters: Mutex<HashMap<String, SharedCounter>>,
 }
 

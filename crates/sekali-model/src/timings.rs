@@ -41,8 +41,8 @@ pub const ALERT_DIRECTLY_AFTER: Timing = Timing::seconds(30);
 pub const LIST_HANDLERS: Timing = Timing::seconds(5);
 /// The time between two writes of what a node has learned about handlers.
 pub const RECORD_HANDLERS: Timing = Timing::seconds(2);
-/// The same, if the answers only repeat earlier ones. With [`RECORD_HANDLERS`], it has to stay below
-/// [`HANDLER_MISSING_AFTER`], or another node's answer could make a handler seem missing.
+/// The same, if the answers only repeat earlier ones. With [`RECORD_HANDLERS`], it has to stay
+/// below [`HANDLER_MISSING_AFTER`], or another node's answer could make a handler seem missing.
 pub const RECORD_REPEATS: Timing = Timing::seconds(9);
 /// A handler is missing once no answer has named it for this long.
 /// During a rolling deploy, some answers still do.

@@ -123,8 +123,8 @@ fn counted(shop: &Shop<'_>, proxy: &Proxy, command: &str) -> String {
     printed
 }
 
-/// Returns how many entries of the inbox's primary key were read so far. Only PostgreSQL counts that
-/// for each database.
+/// Returns how many entries of the inbox's primary key were read so far.
+/// Only PostgreSQL counts that for each database.
 fn inbox_reads(store: &TestStore) -> usize {
     if store.kind != Some(Kind::Postgres) {
         return 0;
