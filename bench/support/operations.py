@@ -119,7 +119,7 @@ def repairs(meter: Meter) -> None:
     if meter.wants("`messages discard`"):
         run("destinations pause archive")
         run("events replay --because=bench --per-second=10000 --type=invoice.paid --to=archive --yes")
-        meter.wait_for("select count(*) from webhook_replays where ended_at is null")
+        meter.wait_for("select coalesce(sum(1 + total - replayed), 0) from webhook_replays where ended_at is null")
         meter.command("messages discard --to=archive --all", "`messages discard` of a fifth")
         run("destinations resume archive")
         meter.wait_for(UNFINISHED)
