@@ -143,7 +143,7 @@ def changes(meter: Meter, events: int) -> None:
     meter.command("import stripe customer --file=customers.jsonl --as-of=1s --yes", "`import --file` of a tenth")
     Stripe.count = events // 10
     meter.command("import stripe subscription --yes", "`import` of a tenth")
-    meter.database.sql("create table old_keys as select concat('old_', seq) as event_id from webhook_inbox")
+    meter.database.sql("create table old_keys as select replace(event_id, 'evt', 'old') event_id from webhook_inbox")
     meter.command("import-keys stripe --table=old_keys", "`import-keys`")
     if meter.database.kind == "sqlite":
         meter.command("backup backup.db")
