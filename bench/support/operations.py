@@ -146,7 +146,7 @@ def changes(meter: Meter, events: int) -> None:
     meter.database.sql("create table old_keys as select replace(event_id, 'evt', 'old') event_id from webhook_inbox")
     meter.command("import-keys stripe --table=old_keys", "`import-keys`")
     if meter.database.kind == "sqlite":
-        meter.command("backup backup.db")
+        meter.command("backup backup.db --force", "`backup`")
 
     meter.command("events erase evt_9 --yes")
     meter.command("entities erase stripe in_6a --yes")
