@@ -105,7 +105,7 @@ def requests(meter: Meter) -> None:
 def repairs(meter: Meter) -> None:
     """Measure the commands whose work the server does."""
     replay = "events replay --because=bench --per-second=10000 --wait"
-    meter.wait_for("select case count(*) when 0 then 1 else 0 end from webhook_nodes")
+    meter.wait_for("select case count(*) when 0 then 1 else 0 end from webhook_nodes where stopped_at is null")
     meter.command("reload")
     meter.database.sql("insert into currencies values ('eur')")
     meter.command("events redrive --all", "`events redrive` of a hundredth", until=UNFINISHED)
