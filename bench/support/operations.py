@@ -127,7 +127,7 @@ def repairs(meter: Meter) -> None:
 
 def changes(meter: Meter, events: int) -> None:
     """Measure the commands that change data by themselves. The last ones destroy it."""
-    # A rebuild repeats the entities of the last two minutes, which here would be all of them.
+    # A rebuild redoes the entities that changed in the last two minutes. Here, all of them did.
     meter.database.sql("update webhook_entities set updated_at = updated_at - 3600000")
     meter.database.sql((CONFIGS / "commands.sql").read_text().split(";")[2].replace("invoices", "invoices_new"))
     meter.database.analyze()

@@ -86,7 +86,7 @@ fn no_command_takes_a_statement_for_each_event(kind: Kind) {
             "rased",
             7,
         ),
-        // It looks the event up for each row that it deletes, in each of its tables.
+        // A prune also looks up the event of each body and attempt.
         ("prune", "", 8),
     ] {
         let before = inbox_reads(&store);
