@@ -1,8 +1,10 @@
 //! Redrives and discards messages.
 
+use std::collections::BTreeSet;
+
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
+use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::outbox::wake;
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, Status};
@@ -34,11 +36,51 @@ macro_rules! can_change {
 }
 pub(crate) use can_change;
 
-const CHANGE: &str = concat!(
-    "update webhook_outbox set processing_status = ?, status_reason = ?, next_attempt_at = ?, \
-    processed_at = ?, stale = case when ? = 1 then 1 else stale end, attempts = 0, lease_until = null, lease_holder = null \
-    where seq = ? and coalesce(status_reason, '') <> ? and ",
-    can_change!()
+/// A message that an operator may change.
+struct FailedMessage {
+    seq: i64,
+    order_key: Option<i64>,
+    status_reason: Option<Reason>,
+    is_replaced: bool,
+    /// Whether a later message with the same order key has been sent.
+    is_late: bool,
+}
+
+impl FailedMessage {
+    /// A message whose transform failed has no body, so a redrive would send the untransformed
+    /// payload. One that a replay has replaced would be delivered twice, under two ids.
+    fn can_redrive(&self) -> bool {
+        self.status_reason != Some(Reason::TransformFailed) && !self.is_replaced
+    }
+}
+
+static LOCK_FAILED: Select = Select::new(
+    concat!(
+        "seq, order_key, status_reason, case when ",
+        is_replaced!(),
+        " then 1 else 0 end as is_replaced, case when order_key is not null and exists ( \
+         select 1 from webhook_outbox l where l.order_key = o.order_key and l.seq > o.seq \
+         and l.processing_status = 'processed') then 1 else 0 end as is_late"
+    ),
+    "webhook_outbox o",
+    concat!("seq = {0} and ", can_change!()),
+    &[Kind::Int],
+)
+.locking();
+
+static CHANGE: Update = Update::new(
+    "webhook_outbox",
+    "processing_status = {1}, status_reason = {2}, next_attempt_at = {3}, processed_at = {4}, \
+     stale = coalesce({5}, stale), attempts = 0, lease_until = null, lease_holder = null",
+    "seq = {0}",
+    &[
+        Kind::Int,
+        Kind::Key,
+        Kind::Key,
+        Kind::Int,
+        Kind::Int,
+        Kind::Int,
+    ],
 );
 
 impl Transaction for ChangeMessages {
@@ -57,99 +99,72 @@ impl ChangeMessages {
         conn.wake_nodes().await?;
         let now_ms = conn.now_ms().await.step(Self::STEP)?;
 
-        // A message whose transform failed has no body.
-        // A redrive would send the untransformed payload instead.
-        let excluded_reason = match self.act {
-            MessageAction::Redrive => Reason::TransformFailed.code(),
-            MessageAction::Discard => "-",
-        };
+        let is_redrive = self.act == MessageAction::Redrive;
+        let mut messages = self.lock_failed(conn).await?;
+        messages.retain(|message| !is_redrive || message.can_redrive());
+        if messages.is_empty() && !self.seqs.is_empty() {
+            return Err(self.why_unchanged(conn).await?);
+        }
+
         let (status, reason, due_at) = match self.act {
             MessageAction::Redrive => (Status::Received, Reason::Redriven, Some(now_ms)),
             MessageAction::Discard => (Status::Discarded, Reason::DiscardedByOperator, None),
         };
         let done_at = due_at.is_none().then_some(now_ms);
-
-        let mut changed = Vec::new();
-        for seq in &self.seqs {
-            let (key, is_replaced) = self.read(conn, *seq).await?;
-            // If a replay has replaced the message, a redrive would deliver it twice, under two
-            // ids.
-            if is_replaced && self.act == MessageAction::Redrive {
-                continue;
-            }
-
-            let is_late =
-                self.act == MessageAction::Redrive && is_later_one_sent(conn, key, *seq).await?;
-            let values = [
+        let mut rows = ValueRows::with_capacity(6, messages.len());
+        for message in &messages {
+            rows.push([
+                Value::Int(message.seq),
                 Value::Text(status.code()),
                 Value::Text(reason.code()),
                 due_at.into(),
                 done_at.into(),
-                i64::from(is_late).into(),
-                (*seq).into(),
-                Value::Text(excluded_reason),
-            ];
-            if conn.execute(CHANGE, &values).await.step(Self::STEP)? == 1 {
-                changed.push((key, *seq));
-            }
+                (is_redrive && message.is_late).then_some(1_i64).into(),
+            ]);
         }
+        let changed = conn.change(BulkWrite::update(&CHANGE, rows)).await;
+        changed.step(Self::STEP)?;
 
-        // If nothing changed, say why.
-        if changed.is_empty()
-            && let [seq] = &self.seqs[..]
-        {
+        // Discarded messages no longer block their successors.
+        if !is_redrive {
+            let ordered = messages
+                .iter()
+                .filter_map(|message| Some((message.order_key?, message.seq)));
+            wake(conn, &Vec::from_iter(ordered), now_ms).await?;
+        }
+        Ok(messages.iter().map(|message| message.seq).collect())
+    }
+
+    /// Locks those of the messages that an operator may change, oldest first.
+    async fn lock_failed(&self, conn: &mut Conn<'_>) -> Result<Vec<FailedMessage>> {
+        let seqs = ValueRows::from_iter(BTreeSet::from_iter(self.seqs.iter().copied()));
+        let found = conn.select_each(&LOCK_FAILED, &seqs, |row| {
+            Ok(from_row!(row => FailedMessage { seq, order_key, status_reason, is_replaced, is_late }))
+        });
+        let found = found.await.step(Self::STEP)?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Returns the error for an action that can change none of its messages.
+    async fn why_unchanged(&self, conn: &mut Conn<'_>) -> Result<Error> {
+        if let [seq] = &self.seqs[..] {
             const EXISTS: &str = "select seq from webhook_outbox where seq = ?";
             let number = [(*seq).into()];
             let known = conn.query_value::<i64>(EXISTS, &number).await;
             if known.step(Self::STEP)?.is_none() {
-                return Err(Error::NotFound {
+                return Ok(Error::NotFound {
                     what: "message",
                     name: seq.to_string(),
                 });
             }
         }
-        if changed.is_empty() && !self.seqs.is_empty() {
-            let problem = "only failed messages and dead letters can be redriven or discarded. A \
-                           message can only be discarded, and not redriven, if its transform \
-                           failed or a replay has replaced it";
-            return Err(Error::Conflict {
-                problem: problem.into(),
-            });
-        }
-
-        // Discarded messages no longer block their successors.
-        if self.act == MessageAction::Discard {
-            let ordered = changed
-                .iter()
-                .filter_map(|(key, seq)| Some(((*key)?, *seq)));
-            wake(conn, &ordered.collect::<Vec<_>>(), now_ms).await?;
-        }
-        Ok(changed.into_iter().map(|(_, seq)| seq).collect())
+        let problem = "only failed messages and dead letters can be redriven or discarded. A \
+                       message can only be discarded, and not redriven, if its transform failed \
+                       or a replay has replaced it";
+        Ok(Error::Conflict {
+            problem: problem.into(),
+        })
     }
-
-    /// Returns a message's order key, and whether a replay has replaced it.
-    async fn read(&self, conn: &mut Conn<'_>, seq: i64) -> Result<(Option<i64>, bool)> {
-        const MESSAGE: &str = concat!(
-            "select order_key, case when ",
-            is_replaced!(),
-            " then 1 else 0 end as is_replaced from webhook_outbox o where seq = ?"
-        );
-        let number = [seq.into()];
-        let found = conn.query_one(MESSAGE, &number, |row| {
-            Ok((row.get("order_key")?, row.get("is_replaced")?))
-        });
-        Ok(found.await.step(Self::STEP)?.unwrap_or_default())
-    }
-}
-
-/// Returns whether a later message with the same order key has been sent.
-async fn is_later_one_sent(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
-    const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";
-    let Some(key) = key else { return Ok(false) };
-    let later = conn
-        .query_value::<i64>(LATER, &[key.into(), seq.into()])
-        .await;
-    Ok(later.step(ChangeMessages::STEP)?.is_some())
 }
 
 /// Redrives messages, and records a note among the attempts of each.

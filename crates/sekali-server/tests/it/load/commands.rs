@@ -2,6 +2,7 @@
 //!
 //! `bench/run commands` has their times.
 
+use sekali_model::limits::NEVER_MS;
 use sekali_testkit::proxy::Proxy;
 use serde_json::{Value, json};
 
@@ -9,6 +10,7 @@ use crate::support::{Kind, Shop, Start, TestStore, assert_has, eventually, hook,
 
 on_each_server! {
     no_command_takes_a_statement_for_each_event;
+    dead_messages_are_changed_in_pages;
 }
 
 /// Half of them create an order, and the others pay it.
@@ -40,6 +42,17 @@ table = "products"
 key.code = "/code"
 columns.name = "/name"
 "#;
+const MESSAGES: &str = r#"
+[[source.effect]]
+kind = "message"
+when = ["order.*"]
+to = "archive"
+
+[[destination]]
+id = "archive"
+kind = "file"
+path = "archive.jsonl"
+"#;
 const TABLES: &str =
     "create table if not exists orders (code varchar(20) primary key, status text);
     create table if not exists products (code varchar(20) primary key, name text)";
@@ -49,12 +62,7 @@ fn no_command_takes_a_statement_for_each_event(kind: Kind) {
     let (proxy, url) = store.recorded();
     let start = Start::new(SOURCE).store(&store.settings.replace(&store.url, &url));
     let mut shop = Shop::serve(&store, start.file("schema.sql", TABLES));
-    let events = Vec::from_iter((0..EVENTS).map(event));
-    for batch in events.chunks(200) {
-        let reply = hook("any", json!(batch).to_string()).send(&shop.server);
-        assert_eq!(reply.says(), "202 accepted");
-    }
-    store.wait_applied();
+    send_events(&shop, &store);
 
     let replay = "events replay --type order.paid --force --yes --because test --per-second 10000";
     counted(&shop, &proxy, &format!("{replay} --wait"));
@@ -99,6 +107,49 @@ fn no_command_takes_a_statement_for_each_event(kind: Kind) {
     }
     assert_eq!(shop.count("orders where status = 'wrong'"), 0);
     assert_eq!(shop.count("webhook_payloads"), 0);
+}
+
+fn dead_messages_are_changed_in_pages(kind: Kind) {
+    let store = TestStore::on(kind);
+    let (proxy, url) = store.recorded();
+    let start = Start::new(&format!("{SOURCE}{MESSAGES}"));
+    let start = start.store(&store.settings.replace(&store.url, &url));
+    let mut shop = Shop::serve(&store, start.file("schema.sql", TABLES));
+    send_events(&shop, &store);
+    eventually("the messages are sent", || {
+        shop.count("webhook_outbox where processing_status = 'processed'") == EVENTS
+    });
+    shop.server.terminate();
+    shop.server.wait_ended();
+
+    // The first message of each order becomes a dead letter, after the second was sent.
+    let first_ones = "inbox_seq in (select seq from webhook_inbox where source_version = 0)";
+    for (command, result) in [
+        ("messages redrive --all", "'received' and stale = 1"),
+        ("events redrive --result failed", "'received' and stale = 1"),
+        ("messages discard --all", "'discarded' and stale = 0"),
+    ] {
+        store.run(&format!(
+            "update webhook_outbox set processing_status = 'dead_letter', next_attempt_at = {NEVER_MS}, \
+             stale = 0 where {first_ones}"
+        ));
+        proxy.take_transcript();
+        shop.succeeds(command);
+        let round_trips = proxy.take_transcript().round_trips;
+        assert!(round_trips < ORDERS / 2, "{command}: {round_trips}");
+
+        let changed = format!("webhook_outbox where processing_status = {result}");
+        assert_eq!(shop.count(&changed), ORDERS, "{command}");
+    }
+}
+
+fn send_events(shop: &Shop<'_>, store: &TestStore) {
+    let events = Vec::from_iter((0..EVENTS).map(event));
+    for batch in events.chunks(200) {
+        let reply = hook("any", json!(batch).to_string()).send(&shop.server);
+        assert_eq!(reply.says(), "202 accepted");
+    }
+    store.wait_applied();
 }
 
 fn event(number: usize) -> Value {
