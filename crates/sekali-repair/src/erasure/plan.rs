@@ -11,7 +11,7 @@ use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
-pub(in crate::erasure::plan) use sekali_model::text::matching::{MatchMode, SearchHits};
+use sekali_model::text::matching::{MatchMode, SearchHits};
 use sekali_sources::Sources;
 
 use super::SCAN_TIMEOUT;

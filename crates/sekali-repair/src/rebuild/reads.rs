@@ -5,12 +5,12 @@
 //! and the plans start again.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use sekali_db::error::{DbError, Error, Result};
 use sekali_db::{Cell, Conn, RowFinder};
 use sekali_engine::apply::side_paths::stored::SnapshotLoader;
 use sekali_order::{Origin, RowId, RowOrigins};
-use std::sync::Arc;
 
 use super::parts::{RowFailure, RowParts, Savepoint};
 

@@ -10,10 +10,10 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction};
 use sekali_engine::store::row_keys::hash;
+use sekali_model::text::matching::addresses_in;
 
 use super::bodies::read_each_body;
 use crate::watch::cursor::{WatchBatch, Watcher, follow, read_cursor};
-use sekali_model::text::matching::addresses_in;
 
 const STEP: &str = "index email addresses";
 const CURSOR: &str = "webhook_addresses";

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::event::CustomerKey;
+use sekali_model::text::matching::addresses_in;
 use serde::Serialize;
 
 use super::addresses::WithAddress;
@@ -13,7 +14,6 @@ use super::index::{NewestEvents, WithId};
 use super::mirrored::FindMirrored;
 use super::{CustomerReader, Timeline};
 use crate::reports::{EventRow, ReadEvents};
-use sekali_model::text::matching::addresses_in;
 
 /// The most customers that a search returns, and the most events that it shows of each.
 const MAX_MATCHES: usize = 10;
