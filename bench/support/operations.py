@@ -19,6 +19,9 @@ CONFIGS = ROOT / "bench/configs"
 UNFINISHED = """select (select count(*) from webhook_parcels) + (select count(*) from webhook_outbox_parcels)
     + (select count(*) from webhook_inbox where next_attempt_at < 253402300799000)
     + (select count(*) from webhook_outbox where next_attempt_at < 253402300799000)"""
+FAIL_MESSAGES = """update webhook_outbox set processing_status = 'dead_letter', next_attempt_at = 253402300799000
+    where destination = 'archive'"""
+DEAD_MESSAGES = "select count(*) from webhook_outbox where next_attempt_at = 253402300799000"
 NOT_INDEXED = """select max(seq) - coalesce((select last_id from webhook_cursors where name = 'webhook_addresses'), 0)
     from webhook_inbox"""
 # Processor times below this are too coarse to divide.
@@ -35,6 +38,7 @@ REPORTS = [
     *("events export --entity=cus_7", "events export --where=.data.object.total<0"),
     *("entities list stripe", "entities show stripe cus_7", "entities gaps", "entities search 7@example.test"),
     *("sources types", "refusals list", "replays list", "destinations list", "messages list", "messages list --dead"),
+    *("destinations test archive", "destinations pause archive", "destinations resume archive"),
     *("events redrive --all --dry-run", "events replay --type=invoice.paid --force --dry-run"),
     *("entities erase stripe --customer=cus_7", "reconcile stripe --since=2d", "init --preset=stripe --table=invoices"),
 ]
@@ -107,7 +111,14 @@ def repairs(meter: Meter) -> None:
     replay = "events replay --because=bench --per-second=10000 --wait"
     meter.wait_for("select case count(*) when 0 then 1 else 0 end from webhook_nodes where stopped_at is null")
     meter.command("reload")
+    for action in ("redrive", "discard"):
+        name = f"`messages {action}` of a fifth"
+        if meter.wants(name):
+            meter.database.sql(FAIL_MESSAGES)
+            meter.command(f"messages {action} --to=archive --all", name, until=f"{UNFINISHED} + ({DEAD_MESSAGES})")
+
     meter.database.sql("insert into currencies values ('eur')")
+    meter.command("events dismiss evt_0c --because=bench")
     meter.command("events redrive --all", "`events redrive` of a hundredth", until=UNFINISHED)
     meter.command(f"{replay} --type=invoice.paid --force --yes", "`events replay --force` of a fifth")
     meter.command(f"{replay} --type=customer.updated --effect=write_customer", "`events replay --effect` of a tenth")
@@ -115,14 +126,6 @@ def repairs(meter: Meter) -> None:
     meter.command(f"{replay} --entity=in_7a --force --yes", "`events replay --entity`")
     handler = "events replay --type=invoice.voided --to=app --handler=note --because=bench --yes"
     meter.command(handler, "`events replay --handler` of a hundredth")
-
-    if meter.wants("`messages discard`"):
-        run("destinations pause archive")
-        run("events replay --because=bench --per-second=10000 --type=invoice.paid --to=archive --yes")
-        meter.wait_for("select coalesce(sum(1 + total - replayed), 0) from webhook_replays where ended_at is null")
-        meter.command("messages discard --to=archive --all", "`messages discard` of a fifth")
-        run("destinations resume archive")
-        meter.wait_for(UNFINISHED)
 
 
 def changes(meter: Meter, events: int) -> None:
@@ -147,7 +150,9 @@ def changes(meter: Meter, events: int) -> None:
     meter.command("import-keys stripe --table=old_keys", "`import-keys`")
     if meter.database.kind == "sqlite":
         meter.command("backup backup.db --force", "`backup`")
+        meter.command("restore backup.db", "`restore`")
 
+    meter.command("entities reset stripe invoice in_5a --yes")
     meter.command("events erase evt_9 --yes")
     meter.command("entities erase stripe in_6a --yes")
     meter.command("entities erase stripe --customer=cus_7 --yes")
