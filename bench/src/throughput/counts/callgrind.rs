@@ -12,6 +12,18 @@ use crate::paths::scratch_folder;
 /// What SQLite's log adds to each page.
 const FRAME_HEADER_BYTES: i64 = 24;
 
+/// The functions of mimalloc that Rust's allocator calls.
+const ALLOCATING: [&str; 8] = [
+    "mi_malloc",
+    "mi_malloc_aligned",
+    "mi_realloc",
+    "mi_realloc_aligned",
+    "mi_wmalloc_small",
+    "mi_wzalloc_small",
+    "mi_zalloc",
+    "mi_zalloc_aligned",
+];
+
 /// The profile of one process.
 pub(super) struct Callgrind {
     /// Keeps the profile of the last round, for `callgrind_annotate`.
@@ -92,7 +104,7 @@ fn parse(profile: &str, page_bytes: i64) -> Result<Cost> {
 fn meaning_of(function: &str, page_bytes: i64) -> Option<(Count, i64)> {
     // The compiler marks its copies with a dot, and Callgrind marks recursion with a quote.
     Some(match function.split(['.', '\'']).next()? {
-        "mi_malloc_aligned" | "mi_zalloc_aligned" | "mi_realloc_aligned" => (Count::Allocations, 1),
+        name if ALLOCATING.contains(&name) => (Count::Allocations, 1),
         "sqlite3VdbeHalt" => (Count::Statements, 1),
         "pagerWalFrames" => (Count::Commits, 1),
         "sqlite3BtreeInsert" | "sqlite3BtreeDelete" => (Count::Entries, 1),
