@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use sekali_model::handled::{HandlerReport, HandlerResults};
+use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
 use sekali_model::timings;
 
 use super::ApplicationId;
@@ -19,6 +19,8 @@ const MAX_TYPES: usize = 1000;
 pub(super) struct RepeatedAnswers {
     /// By application, source and event type. The flag says whether the attempt succeeded.
     last: BTreeMap<(ApplicationId, String, String), (bool, HandlerReport)>,
+    /// Each application's handlers, and whether they are strict.
+    listings: BTreeMap<ApplicationId, (Vec<Registration>, bool)>,
     has_news: bool,
     has_unwritten: bool,
     written_at: Option<Instant>,
@@ -27,19 +29,24 @@ pub(super) struct RepeatedAnswers {
 impl RepeatedAnswers {
     pub(super) fn observe(&mut self, id: ApplicationId, handled: HandlerResults<'_>) {
         self.has_unwritten = true;
-        let key = (id, handled.source.to_owned(), handled.event_type.to_owned());
-        let is_repeat = self.last.get(&key).is_some_and(|(was_done, report)| {
-            *was_done == handled.is_done && report == handled.report
-        });
-        if is_repeat {
-            return;
+
+        // Every few seconds an answer also lists the handlers, which is news only if they differ.
+        let mut report = handled.report.clone();
+        if let Some(handlers) = report.handlers.take() {
+            let listing = (handlers, std::mem::take(&mut report.strict));
+            self.has_news |= self.listings.get(&id) != Some(&listing);
+            self.listings.insert(id.clone(), listing);
         }
 
+        let key = (id, handled.source.to_owned(), handled.event_type.to_owned());
+        let answer = (handled.is_done, report);
+        if self.last.get(&key) == Some(&answer) {
+            return;
+        }
         if self.last.len() == MAX_TYPES {
             self.last.clear();
         }
-        self.last
-            .insert(key, (handled.is_done, handled.report.clone()));
+        self.last.insert(key, answer);
         self.has_news = true;
     }
 
@@ -60,25 +67,33 @@ impl RepeatedAnswers {
 mod tests {
     use std::time::Duration;
 
+    use serde_json::{Value, json};
+
     use super::*;
+
+    fn listing(name: &str) -> Value {
+        let handler = json!({ "name": name, "kind": "each", "source": "shop", "types": ["paid"] });
+        json!({ "ran": ["log"], "handlers": [handler], "strict": true })
+    }
 
     #[test]
     fn only_answers_that_repeat_a_recent_write_wait() {
         let (began, mut answers) = (Instant::now(), RepeatedAnswers::default());
-        for (seconds, ran, is_due) in [
-            (0, Some("pay"), true),
-            (2, Some("pay"), false),
-            (4, Some("log"), true),
-            (6, Some("log"), false),
+        let ran = |name: &str| Some(json!({ "ran": [name] }));
+        for (seconds, answer, is_due) in [
+            (0, ran("pay"), true),
+            (2, ran("pay"), false),
+            (4, ran("log"), true),
+            (6, ran("log"), false),
             (14, None, true),
             (24, None, true),
-            (26, Some("log"), true),
+            (26, ran("log"), true),
+            (28, Some(listing("log")), true),
+            (30, ran("log"), false),
+            (32, Some(listing("log")), false),
+            (34, Some(listing("mail")), true),
         ] {
-            if let Some(ran) = ran {
-                let report = HandlerReport {
-                    ran: vec![ran.to_owned()],
-                    ..HandlerReport::default()
-                };
+            if let Some(answer) = answer {
                 let handled = HandlerResults {
                     destination: Some("app"),
                     source: "shop",
@@ -86,7 +101,7 @@ mod tests {
                     received_at: 0,
                     is_for_all: true,
                     is_done: true,
-                    report: &report,
+                    report: &serde_json::from_value(answer).unwrap(),
                 };
                 answers.observe(ApplicationId::of_destination("app"), handled);
             }
