@@ -16,12 +16,14 @@ from mirror import is_listening, wait_until
 from shop import SECRET, Shop, start_stand_ins
 
 CONFIGS = ROOT / "bench/configs"
-UNFINISHED = """select (select count(*) from webhook_parcels) + (select count(*) from webhook_outbox_parcels)
-    + (select count(*) from webhook_inbox where next_attempt_at < 253402300799000)
-    + (select count(*) from webhook_outbox where next_attempt_at < 253402300799000)"""
-FAIL_MESSAGES = """update webhook_outbox set processing_status = 'dead_letter', next_attempt_at = 253402300799000
+# The due time of a dead letter.
+NEVER_MS = 253402300799000
+UNFINISHED = f"""select (select count(*) from webhook_parcels) + (select count(*) from webhook_outbox_parcels)
+    + (select count(*) from webhook_inbox where next_attempt_at < {NEVER_MS})
+    + (select count(*) from webhook_outbox where next_attempt_at < {NEVER_MS})"""
+FAIL_MESSAGES = f"""update webhook_outbox set processing_status = 'dead_letter', next_attempt_at = {NEVER_MS}
     where destination = 'archive'"""
-DEAD_MESSAGES = "select count(*) from webhook_outbox where next_attempt_at = 253402300799000"
+DEAD_MESSAGES = f"select count(*) from webhook_outbox where next_attempt_at = {NEVER_MS}"
 NOT_INDEXED = """select max(seq) - coalesce((select last_id from webhook_cursors where name = 'webhook_addresses'), 0)
     from webhook_inbox"""
 # Processor times below this are too coarse to divide.

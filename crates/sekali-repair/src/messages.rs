@@ -47,13 +47,17 @@ struct FailedMessage {
 }
 
 impl FailedMessage {
-    /// A message whose transform failed has no body, so a redrive would send the untransformed
-    /// payload. One that a replay has replaced would be delivered twice, under two ids.
+    /// Returns whether it is safe to send the message again.
+    ///
+    /// If its transform failed, it has no body, and the untransformed payload would be sent.
+    /// If a replay has replaced it, it would be delivered twice, under two ids.
     fn can_redrive(&self) -> bool {
         self.status_reason != Some(Reason::TransformFailed) && !self.is_replaced
     }
 }
 
+/// `is_late` reads a key's later messages until it finds a sent one. That is slow only if one
+/// entity has many thousands of unsent messages.
 static LOCK_FAILED: Select = Select::new(
     concat!(
         "seq, order_key, status_reason, case when ",

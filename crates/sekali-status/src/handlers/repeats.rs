@@ -30,7 +30,7 @@ impl RepeatedAnswers {
     pub(super) fn observe(&mut self, id: ApplicationId, handled: HandlerResults<'_>) {
         self.has_unwritten = true;
 
-        // Every few seconds an answer also lists the handlers, which is news only if they differ.
+        // Every few seconds an answer also lists the handlers. Only a changed list counts as news.
         let mut report = handled.report.clone();
         if let Some(handlers) = report.handlers.take() {
             let listing = (handlers, std::mem::take(&mut report.strict));
